@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn together_they_cannot_cost_much() {
+    fn conditions_share_a_cost_budget() {
         let costly =
             "authorizer.requestResource.check('get').allowed() && authorizer.requestResource.check('get').allowed()";
         let why = matches(&[costly; 4]).expect_err("it is too costly");

@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn policies_are_not_about_policies() {
+    fn policies_do_not_apply_to_policies() {
         let everything = r#"{"operations":["*"],"apiGroups":["*"],"apiVersions":["*"],"resources":["*"]}"#;
         let policy = format!(
             r#""matchConstraints":{{"resourceRules":[{everything}]}},"validations":[{{"expression":"false"}}]"#

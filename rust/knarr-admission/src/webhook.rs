@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_that_make_no_sense_are_failures() {
+    fn invalid_responses_are_failures() {
         for (mutating, response, why) in [
             (true, "null", "webhook response was absent"),
             (true, r#"{"uid":"2","allowed":true}"#, r#"expected response.uid="1", got "2""#),

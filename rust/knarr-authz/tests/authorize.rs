@@ -154,7 +154,7 @@ fn stars_names_subresources_and_urls() {
 }
 
 #[test]
-fn a_node_is_held_to_its_own() {
+fn a_node_may_access_only_its_own_objects() {
     let pods = Arc::default();
     let a = Authorizer::new(Box::new(Held(Arc::clone(&pods))));
     let change = |now: &[&Value]| {
@@ -236,7 +236,7 @@ fn refusals_are_worded_as_in_kubernetes() {
 }
 
 #[test]
-fn nobody_grants_what_he_lacks() {
+fn users_cannot_grant_permissions_they_lack() {
     let a = authorizer();
     let bob = user("bob", &["dev"]);
     let wanted =

@@ -223,6 +223,28 @@ mod tests {
     }
 
     #[test]
+    fn the_authorizer_decides_on_the_attributes_that_an_expression_names() {
+        let authorize = |access: &Access, verb: &str| {
+            let attributes = [&access.group, &access.resource, &access.subresource, &access.namespace, &access.name];
+            let allowed = verb == "update"
+                && access.account == Some(("ci".into(), "robot".into()))
+                && attributes == ["apps", "deployments", "scale", "shop", "web"];
+            Decision { allowed, ..Decision::default() }
+        };
+        let inputs = Given { resource: Some(Access::default()), ..given(&NULL) };
+        let variables = Variables::default();
+        let robot = "authorizer.serviceAccount('ci', 'robot')";
+        let scale = "group('apps').resource('deployments').subresource('scale').namespace('shop').name('web')";
+        for (user, verb, expected) in [(robot, "update", true), (robot, "get", false), ("authorizer", "update", false)]
+        {
+            let source = format!("{user}.{scale}.check('{verb}').allowed()");
+            let compiled = Compiled::new(&source, &Environment::new(false), &[Type::Bool]);
+            let result = Activation::new(&inputs, &variables, u64::MAX, &authorize).run(&compiled);
+            assert!(matches!(result, Ok(Ok(Val::Bool(allowed))) if allowed == expected), "{source}");
+        }
+    }
+
+    #[test]
     fn a_variable_is_computed_once() {
         let mut environment = Environment::new(false).with_variables();
         let mut variables = Variables::default();
@@ -252,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn a_variable_cannot_be_a_part_of_itself() {
+    fn a_variable_cannot_refer_to_itself() {
         let mut environment = Environment::new(false).with_variables();
         let mut variables = Variables::default();
         variables.add("a", "dyn(variables).a", &mut environment);

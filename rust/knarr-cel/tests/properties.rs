@@ -120,7 +120,7 @@ proptest! {
 
     /// A policy's expressions see data of any type, and itself among its variables.
     #[test]
-    fn dynamic_data_is_no_surprise(source in expression(), limit in 0u64..500) {
+    fn dynamic_data_causes_no_panic(source in expression(), limit in 0u64..500) {
         let source = source.replace("self", "object").replace("x", "variables.a");
         let mut environment = Environment::new(false).with_variables();
         let mut variables = Variables::default();

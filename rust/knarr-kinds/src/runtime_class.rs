@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_others_include_is_left_out() {
+    fn covered_tolerations_are_dropped() {
         let all = tolerates("", "Exists", "", None);
         let short = tolerates("a", "Exists", "NoExecute", Some(5));
         let long = tolerates("a", "Exists", "NoExecute", None);

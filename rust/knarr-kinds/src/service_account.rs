@@ -16,11 +16,11 @@ pub const NATIVES: Natives = Natives { plugins: &[("ServiceAccount", plugin::<Se
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ServiceAccount {
     /// The lifetime of a token in seconds; the kubelet renews it long before.
-    #[serde(default = "an_hour_and_seven_seconds")]
+    #[serde(default = "default_expiration_seconds")]
     expiration_seconds: i64,
 }
 
-fn an_hour_and_seven_seconds() -> i64 {
+fn default_expiration_seconds() -> i64 {
     3607
 }
 

@@ -128,18 +128,18 @@ fn template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 #[serde(deny_unknown_fields)]
 struct WorkloadSelector {
     /// Kubernetes' name for the kind in the error about an empty selector.
-    #[serde(default = "deployment")]
+    #[serde(default = "default_kind")]
     of: String,
     /// Kubernetes' text for an invalid selector.
-    #[serde(default = "unreadable")]
+    #[serde(default = "default_malformed_message")]
     malformed: String,
 }
 
-fn unreadable() -> String {
+fn default_malformed_message() -> String {
     "invalid label selector".into()
 }
 
-fn deployment() -> String {
+fn default_kind() -> String {
     "deployment".into()
 }
 

@@ -46,7 +46,7 @@ fn pod(resources: serde_json::Value) -> Value {
 }
 
 #[test]
-fn a_new_pod_has_the_status_and_class_it_deserves() {
+fn a_new_pod_gets_its_status_and_qos_class() {
     let class = |resources| pod(resources).str_at(&["status", "qosClass"]).to_string();
     assert_eq!(pod(j!({})).str_at(&["status", "phase"]), "Pending");
     assert_eq!(class(j!({})), "BestEffort");
@@ -57,7 +57,7 @@ fn a_new_pod_has_the_status_and_class_it_deserves() {
 }
 
 #[test]
-fn a_negative_grace_period_is_the_least_there_is() {
+fn a_negative_grace_period_becomes_the_minimum() {
     let pod = |seconds: i64| {
         made(
             "v1/Pod",

@@ -49,7 +49,7 @@ mod tests {
     use knarr_value::value;
 
     #[test]
-    fn ports_clash_where_their_addresses_meet() {
+    fn ports_conflict_if_their_addresses_overlap() {
         let port = |address: &str| value!({ "hostPort": 80, "hostIP": address });
         let spec = value!({
             "containers": [{ "ports": [(port("0.0.0.0")), { "containerPort": 5 }] }, { "ports": [(port("10.0.0.1"))] }],

@@ -85,7 +85,7 @@ pub struct KindDoc {
     #[serde(default)]
     pub returns_deleted: bool,
     /// Whether clients may read and write objects in protobuf.
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub protobuf: bool,
     /// Nothing is stored: a create is forwarded to another kind's subresource, for the object that the body names.
     #[serde(default)]
@@ -111,7 +111,7 @@ pub struct KindDoc {
     pub description: String,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 

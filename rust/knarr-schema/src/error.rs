@@ -4,6 +4,7 @@
 //! causes of a Status.
 
 use knarr_value::Value;
+pub use knarr_value::quote;
 use std::fmt;
 
 /// Why a field was refused; `cause()` is the CauseType of a Status, `title()` the beginning of the message.
@@ -109,7 +110,7 @@ impl FieldError {
         let mut detail = String::new();
         for (index, one) in valid.iter().enumerate() {
             detail.push_str(if index == 0 { "supported values: " } else { ", " });
-            quote_into(one.as_ref(), &mut detail);
+            detail.push_str(&quote(one.as_ref()));
         }
         Self { path: path.into(), reason: Reason::NotSupported, value: Some(value.into()), detail }
     }
@@ -142,7 +143,7 @@ impl FieldError {
         if let (true, Some(value)) = (self.reason.shows_value(), &self.value) {
             text.push_str(": ");
             match value {
-                Value::Str(s) => quote_into(s, &mut text),
+                Value::Str(s) => text.push_str(&quote(s)),
                 other => {
                     // Go's json package escapes HTML characters.
                     for c in other.to_string().chars() {
@@ -166,39 +167,6 @@ impl fmt::Display for FieldError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.path, self.message())
     }
-}
-
-/// Go's `%q`, which escapes unprintable characters.
-pub fn quote(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    quote_into(text, &mut out);
-    out
-}
-
-pub(crate) fn quote_into(text: &str, out: &mut String) {
-    use fmt::Write;
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\u{7}' => out.push_str("\\a"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{c}' => out.push_str("\\f"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{b}' => out.push_str("\\v"),
-            c if (c as u32) < 0x20 || c as u32 == 0x7f => {
-                let _ = write!(out, "\\x{:02x}", c as u32);
-            }
-            c if c.is_control() || c == '\u{feff}' || ('\u{2028}'..='\u{202e}').contains(&c) || c == '\u{a0}' => {
-                let _ = write!(out, "\\u{:04x}", c as u32);
-            }
-            c => out.push(c),
-        }
-    }
-    out.push('"');
 }
 
 /// Why a declaration cannot be compiled. This is a bug of the kind's author, never an error in a user's object.

@@ -1,6 +1,9 @@
 //! The error type of this crate. Texts that users see are those of Kubernetes (apimachinery) or Go.
 
 use std::fmt;
+use std::sync::LazyLock;
+
+use regex::Regex;
 
 /// Why a text or bytes are invalid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +50,13 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Go's strconv.Quote, for Kubernetes' messages.
+/// Go's strconv.IsPrint: letters, marks, numbers, punctuation, symbols and the ASCII space.
+fn is_printable(c: char) -> bool {
+    static OTHERS: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[\pM\pP\pS]").expect("the pattern is valid"));
+    matches!(c, ' '..='~') || c.is_alphanumeric() || OTHERS.is_match(c.encode_utf8(&mut [0; 4]))
+}
+
+/// Go's `%q` (strconv.Quote), for Kubernetes' messages.
 pub fn quote(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -63,12 +72,21 @@ pub fn quote(text: &str) -> String {
             '\u{b}' => out.push_str("\\v"),
             '\u{c}' => out.push_str("\\f"),
             c if (c as u32) < 0x20 || c as u32 == 0x7f => out.push_str(&format!("\\x{:02x}", c as u32)),
-            c if c.is_control() || matches!(c, '\u{a0}' | '\u{ad}' | '\u{2028}' | '\u{2029}' | '\u{feff}') => {
-                out.push_str(&format!("\\u{:04x}", c as u32));
-            }
-            c => out.push(c),
+            c if is_printable(c) => out.push(c),
+            c if (c as u32) < 0x1_0000 => out.push_str(&format!("\\u{:04x}", c as u32)),
+            c => out.push_str(&format!("\\U{:08x}", c as u32)),
         }
     }
     out.push('"');
     out
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn quote_escapes_the_characters_that_go_escapes() {
+        let hidden = "\u{a0}\u{ad}\u{200b}\u{202a}\u{202e}\u{2028}\u{feff}\u{3000}\u{e000}\u{e0001}";
+        assert_eq!(super::quote(hidden), r#""\u00a0\u00ad\u200b\u202a\u202e\u2028\ufeff\u3000\ue000\U000e0001""#);
+        assert_eq!(super::quote("é\u{301}日😀"), "\"é\u{301}日😀\"");
+    }
 }

@@ -7,7 +7,6 @@
 mod field;
 mod label;
 mod parse;
-pub mod validate;
 
 pub use field::{FieldOp, FieldSelector, FieldTerm, escape_value};
 pub use label::{LabelSelector, Labels, Operator, Requirement};

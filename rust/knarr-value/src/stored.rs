@@ -267,11 +267,6 @@ impl<'a> StoredRef<'a> {
         &self.bytes[self.json_at..]
     }
 
-    /// Length of the JSON part, for limits.
-    pub fn json_len(&self) -> usize {
-        self.bytes.len() - self.json_at
-    }
-
     /// The object with its revision, as text; without kind and apiVersion.
     pub fn to_json(&self, revision: impl Display) -> Vec<u8> {
         let revision = compact_str::format_compact!("{revision}");
@@ -427,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hole_stands_in_go_order_wherever_the_revision_was() {
+    fn the_revision_gap_follows_go_field_order() {
         for (metadata, expected) in [
             (value!({}), r#"{"metadata":{"resourceVersion":"7"}}"#),
             (value!({"labels": {}}), r#"{"metadata":{"resourceVersion":"7","labels":{}}}"#),
@@ -447,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn values_come_back() {
+    fn values_round_trip() {
         let mut expected = pod();
         expected.remove_path(&["kind"]);
         expected.remove_path(&["apiVersion"]);
@@ -499,7 +494,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn headers_come_back(
+        fn headers_round_trip(
             labels in proptest::collection::vec((".{0,200}", ".*"), 0..5), fields in proptest::collection::vec((".*", ".*"), 0..4),
             owners in proptest::collection::vec(any::<[u8; 16]>(), 0..4), uid: [u8; 16], version in "v?", deleting: bool, finalizers: bool,
             json in proptest::collection::vec(any::<u8>(), 10..60), hole in 0u32..10,

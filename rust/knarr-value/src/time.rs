@@ -1,6 +1,8 @@
 //! RFC 3339 times as `metav1.Time` and `metav1.MicroTime` read and write them. This is only calendar arithmetic,
 //! without clock or time zone data.
 
+use knarr_base::clock::civil_from_days;
+
 use crate::{Error, Result, Str};
 
 /// Seconds since the epoch and nanoseconds within the second.
@@ -17,17 +19,6 @@ fn days(year: i64, month: i64, day: i64) -> i64 {
     let yoe = y.rem_euclid(400);
     let doy = (153 * (if month > 2 { month - 3 } else { month + 9 }) + 2) / 5 + day - 1;
     era * 146_097 + yoe * 365 + yoe / 4 - yoe / 100 + doy - 719_468
-}
-
-fn civil(days: i64) -> (i64, i64, i64) {
-    let z = days + 719_468;
-    let era = z.div_euclid(146_097);
-    let doe = z.rem_euclid(146_097);
-    let yoe = (doe - doe / 1460 + doe / 36_524 - doe / 146_096) / 365;
-    let doy = doe - (365 * yoe + yoe / 4 - yoe / 100);
-    let mp = (5 * doy + 2) / 153;
-    let month = if mp < 10 { mp + 3 } else { mp - 9 };
-    (yoe + era * 400 + i64::from(month <= 2), month, doy - (153 * mp + 2) / 5 + 1)
 }
 
 fn month_days(year: i64, month: i64) -> i64 {
@@ -55,7 +46,7 @@ impl Timestamp {
 
     /// `2024-01-02T03:04:05Z`, the format of `metav1.Time`, which drops the fraction.
     pub fn rfc3339(&self) -> Str {
-        let (year, month, day) = civil(self.seconds.div_euclid(86_400));
+        let (year, month, day) = civil_from_days(self.seconds.div_euclid(86_400));
         let s = self.seconds.rem_euclid(86_400);
         compact_str::format_compact!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}Z", s / 3600, s / 60 % 60, s % 60)
     }
@@ -189,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_have_gos_words() {
+    fn error_messages_match_go() {
         for (text, expected) in [
             ("", r#"parsing time "" as "2006-01-02T15:04:05Z07:00": cannot parse "" as "2006""#),
             (

@@ -87,10 +87,6 @@ impl PatchStrategy {
     pub fn merges(self) -> bool {
         matches!(self, PatchStrategy::Merge | PatchStrategy::MergeRetainKeys)
     }
-
-    pub fn retains_keys(self) -> bool {
-        matches!(self, PatchStrategy::RetainKeys | PatchStrategy::MergeRetainKeys)
-    }
 }
 
 /// One field of a type in JSON, including those of embedded structs.

@@ -14,7 +14,8 @@ use hashbrown::HashMap;
 
 use crate::path::{LABELS, OWNERS};
 use crate::pool::{Atom, Pool};
-use crate::record::{Record, Uid};
+use crate::record::Record;
+use crate::uid::Uid;
 
 type Map<K, V> = HashMap<K, V, FixedState>;
 

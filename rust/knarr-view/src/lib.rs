@@ -23,6 +23,7 @@ mod pool;
 mod record;
 pub mod scan;
 mod selector;
+mod uid;
 mod view;
 
 pub use counts::Group;
@@ -30,8 +31,9 @@ pub use feed::Feed;
 pub use ownership::Ownership;
 pub use path::{Batch, Change, Draft, Kind, Page, Projection};
 pub use pool::{Atom, Labels, Owner, Pool};
-pub use record::{Record, Uid};
+pub use record::Record;
 pub use selector::Selector;
+pub use uid::Uid;
 pub use view::View;
 pub use view::subscription::{Mapping, SubscriptionId};
 

@@ -18,8 +18,9 @@ use hashbrown::HashMap;
 use crate::Error;
 use crate::path::OWNERS;
 use crate::pool::{Atom, Owner};
-use crate::record::{Record, Uid};
+use crate::record::Record;
 use crate::scan::{Cursor, text_of};
+use crate::uid::Uid;
 use crate::view::View;
 
 const FOREGROUND: &str = "foregroundDeletion";
@@ -27,22 +28,14 @@ const ORPHAN: &str = "orphan";
 const DELETED_PATH: &str = "metadata.deletionTimestamp";
 const FINALIZERS_PATH: &str = "metadata.finalizers";
 
-/// Changes of ownership in a view since the last call.
-#[derive(Debug, Default)]
-pub(crate) struct Touched {
-    pub objects: BTreeSet<Uid>,
-    /// Owners that have lost a dependent.
-    pub left: BTreeSet<Uid>,
-}
-
 /// One kind, whose objects may be owners and dependents.
 struct Member {
     view: Arc<Mutex<View>>,
     group: Box<str>,
     kind: Box<str>,
     namespaced: bool,
-    /// The slots of deletionTimestamp and finalizers.
-    slots: [usize; 2],
+    deletion_slot: usize,
+    finalizers_slot: usize,
 }
 
 /// Changed objects of one namespace with the same owners, such as the pods of a ReplicaSet. The decision is the same
@@ -65,12 +58,12 @@ impl Member {
     }
 
     fn dying(&self, record: &Record) -> bool {
-        !record.slots[self.slots[0]].is_absent()
+        !record.slots[self.deletion_slot].is_absent()
     }
 
     /// Whether the record has one of these finalizers.
     fn held_by(&self, view: &View, record: &Record, finalizers: &[&str]) -> bool {
-        let text = view.pool().text(record.slots[self.slots[1]]);
+        let text = view.pool().text(record.slots[self.finalizers_slot]);
         let mut found = false;
         let outcome = Cursor::new(text).elements(|at| {
             found |= finalizers.contains(&&*text_of(&text[at.skip()?]));
@@ -84,13 +77,20 @@ impl Ownership {
     /// Adds a kind; all its objects count as changed. Returns its number. Errors: the view does not store finalizers
     /// and deletions.
     pub fn join(&mut self, view: Arc<Mutex<View>>, group: &str, kind: &str, namespaced: bool) -> Result<usize, Error> {
-        let slots = {
+        let [deletion_slot, finalizers_slot] = {
             let mut view = view.lock().unwrap_or_else(PoisonError::into_inner);
             let slots = view.slots(&[DELETED_PATH, FINALIZERS_PATH])?;
             view.touch([slots[0], slots[1], OWNERS]);
             [slots[0], slots[1]]
         };
-        self.members.push(Some(Member { view, group: group.into(), kind: kind.into(), namespaced, slots }));
+        self.members.push(Some(Member {
+            view,
+            group: group.into(),
+            kind: kind.into(),
+            namespaced,
+            deletion_slot,
+            finalizers_slot,
+        }));
         Ok(self.members.len() - 1)
     }
 

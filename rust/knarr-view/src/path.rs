@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_path() {
+    fn invalid_paths_are_rejected() {
         for path in ["", "a..b", "a['b", "a[b", "a[b].c", "metadata.name"] {
             assert!(matches!(Projection::new(&[path]), Err(Error::Path { .. })), "{path}");
         }

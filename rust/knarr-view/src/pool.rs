@@ -4,8 +4,8 @@ use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
 
-use crate::record::Uid;
 use crate::scan::{Cursor, text_of, unescape};
+use crate::uid::Uid;
 
 /// The number of a text in a pool; equal texts have equal atoms. 0 means absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]

@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn says_where_text_breaks_off() {
+    fn truncated_text_is_reported_with_its_offset() {
         for text in ["", "{", "[1,", r#""abc"#, r#"{"a":"#, r#""\"#, "}"] {
             assert!(matches!(Cursor::new(text.as_bytes()).skip(), Err(Error::Json { .. })), "{text}");
         }

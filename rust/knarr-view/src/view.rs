@@ -13,11 +13,11 @@ use hashbrown::{HashMap, HashTable};
 use self::subscription::Subscription;
 use crate::Error;
 use crate::counts::{Counts, Group, controller};
-use crate::ownership::Touched;
 use crate::path::{Batch, FIXED, Kind, LABELS, OWNERS, Projection};
 use crate::pool::{Atom, Labels, Owner, Pool};
-use crate::record::{Record, Uid};
+use crate::record::Record;
 use crate::selector::Selector;
+use crate::uid::Uid;
 
 mod notify;
 pub mod subscription;
@@ -37,6 +37,14 @@ enum ListMark {
 enum Waiting {
     Batch(Batch),
     Mark(ListMark),
+}
+
+/// Changes of ownership in a view since the last call.
+#[derive(Debug, Default)]
+pub(crate) struct Touched {
+    pub objects: BTreeSet<Uid>,
+    /// Owners that have lost a dependent.
+    pub left: BTreeSet<Uid>,
 }
 
 /// The indexed records of one kind.

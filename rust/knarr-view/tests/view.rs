@@ -168,7 +168,7 @@ fn sample(name: &str, revision: u64) -> Plain {
 }
 
 #[test]
-fn a_held_view_does_not_move() {
+fn a_held_view_does_not_change() {
     let mut view = new_view();
     feed(&mut view, "ADDED", &sample("p", 1));
     view.hold();
@@ -185,7 +185,7 @@ fn a_held_view_does_not_move() {
 }
 
 #[test]
-fn an_old_page_does_not_undo_what_the_watch_told() {
+fn an_old_page_does_not_undo_watch_events() {
     let mut view = new_view();
     feed(&mut view, "ADDED", &Plain { node: Some("n1".into()), ..sample("p", 5) });
     view.begin();
@@ -233,7 +233,7 @@ fn only_changes_of_declared_fields_are_told_and_keys_follow_the_mapping() {
 }
 
 #[test]
-fn a_change_finds_who_selects_it() {
+fn a_change_maps_to_the_objects_that_select_it() {
     let services = Arc::new(Mutex::new(View::new(&["spec.selector"], false, &[]).expect("a declaration")));
     let slot = services.lock().expect("lock").slots(&["spec.selector"]).expect("declared")[0];
     let line = br#"{"type":"ADDED","object":{"metadata":{"name":"s","namespace":"a","uid":"s","resourceVersion":"1"},"spec":{"selector":{"app":"x"}}}}"#;

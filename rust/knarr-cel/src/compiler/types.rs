@@ -158,7 +158,8 @@ pub struct Known {
     /// The undo log of the current unification.
     replaced: Vec<(Param, Option<Type>)>,
     /// The steps of the current unification or substitution.
-    steps: Cell<(usize, usize)>,
+    steps: Cell<usize>,
+    total_steps: Cell<usize>,
 }
 
 impl Known {
@@ -172,20 +173,20 @@ impl Known {
 
     /// Whether a type was too large. Results are meaningless from then on.
     pub fn is_exhausted(&self) -> bool {
-        let (steps, all) = self.steps.get();
-        steps > STEPS_MAX || all > ALL_STEPS_MAX
+        self.steps.get() > STEPS_MAX || self.total_steps.get() > ALL_STEPS_MAX
     }
 
     fn begin_use(&self) {
         if !self.is_exhausted() {
-            self.steps.update(|(_, all)| (0, all));
+            self.steps.set(0);
         }
     }
 
     /// Counts the visit of a composite type. Returns false once a limit is exceeded.
     fn step(&self, t: &Type) -> bool {
         if matches!(t, Type::Param(_)) || t.parts()[0].is_some() {
-            self.steps.update(|(steps, all)| (steps + 1, all + 1));
+            self.steps.update(|n| n + 1);
+            self.total_steps.update(|n| n + 1);
         }
         !self.is_exhausted()
     }
@@ -347,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn null_stands_for_objects_but_not_for_scalars() {
+    fn null_is_assignable_to_objects_but_not_to_scalars() {
         let mut known = Known::default();
         assert!(known.agree(&[(&Type::Null, &Type::Duration)]));
         assert!(!known.agree(&[(&Type::Null, &Type::Int)]) && !known.agree(&[(&Type::list(A), &Type::Null)]));

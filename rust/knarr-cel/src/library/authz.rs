@@ -72,32 +72,3 @@ fn with(function: &str, authority: &Authority, text: &str) -> Result<Authority> 
         _ => return no_overload(),
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_question_is_put_together_step_by_step() {
-        let mut value = Val::library(Library::Authority(Authority::Authorizer(Access::default())));
-        let steps = [
-            ("serviceAccount", vec!["ns", "robot"]),
-            ("group", vec!["apps"]),
-            ("resource", vec!["deployments"]),
-            ("subresource", vec!["scale"]),
-            ("namespace", vec!["ns"]),
-            ("name", vec!["web"]),
-        ];
-        for (function, args) in steps {
-            let args: Vec<Val<'_>> = std::iter::once(value).chain(args.into_iter().map(Val::text)).collect();
-            value = call(function, &args).expect("the step fits");
-        }
-        let verb = Val::text("update");
-        let (access, verb) = question(&value, &verb).expect("it can be asked");
-        assert_eq!(verb, "update");
-        assert_eq!(access.account, Some(("ns".to_owned(), "robot".to_owned())));
-        let parts = [&access.group, &access.resource, &access.subresource, &access.namespace, &access.name];
-        assert_eq!(parts, ["apps", "deployments", "scale", "ns", "web"]);
-        assert!(call("path", &[value, Val::text("/")]).is_err());
-    }
-}

@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_named() {
+    fn an_invalid_token_is_reported() {
         for (text, expected) in [
             ("a = 3", "'= '"),
             ("a & b", "'& '"),

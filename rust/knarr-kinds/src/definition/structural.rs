@@ -67,8 +67,8 @@ fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<Fi
         }
     }
     let first = list(schema, "allOf").first();
-    let skip = (is_int_or_string(list(schema, "anyOf")), first.is_some_and(|one| is_int_or_string(list(one, "anyOf"))));
-    restrictions(schema, skip, path, errors);
+    let skip_nested = first.is_some_and(|one| is_int_or_string(list(one, "anyOf")));
+    restrictions(schema, is_int_or_string(list(schema, "anyOf")), skip_nested, path, errors);
     let typed = path.child("type");
     if embedded && kind != "object" {
         let detail = "must be object if x-kubernetes-embedded-resource is true";
@@ -131,12 +131,12 @@ fn is_int_or_string(alternatives: &[Value]) -> bool {
     matches!(alternatives, [first, second] if only(first, "integer") && only(second, "string"))
 }
 
-/// `skip` exempts `anyOf`, and the `anyOf` in the first `allOf`, where they only express int-or-string.
-fn restrictions(schema: &Value, skip: (bool, bool), path: &Path<'_>, errors: &mut Vec<FieldError>) {
+/// `skip` exempts `anyOf` if it only expresses int-or-string. `skip_nested` does so within the first `allOf`.
+fn restrictions(schema: &Value, skip: bool, skip_nested: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for name in ["anyOf", "allOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
-            if name != "anyOf" || !skip.0 {
-                nested(one, name == "allOf" && index == 0 && skip.1, &path.field(name).index(index), errors);
+            if name != "anyOf" || !skip {
+                nested(one, name == "allOf" && index == 0 && skip_nested, &path.field(name).index(index), errors);
             }
         }
     }
@@ -159,7 +159,7 @@ fn nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldErr
     const EMPTY: &str = "must be empty to be structural";
     const UNDEFINED: &str = "must be undefined to be structural";
     const FALSE: &str = "must be false to be structural";
-    restrictions(schema, (skip, false), path, errors);
+    restrictions(schema, skip, false, path, errors);
     if let Some(items) = part(schema, "items") {
         nested(items, false, &path.field("items"), errors);
     }

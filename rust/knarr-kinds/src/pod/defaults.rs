@@ -151,7 +151,7 @@ mod tests {
     use super::tag_is_latest;
 
     #[test]
-    fn latest_is_the_missing_tag() {
+    fn a_missing_tag_means_latest() {
         for image in ["nginx", "nginx:latest", "reg:5000/a/nginx", "reg:5000/a/nginx:latest"] {
             assert!(tag_is_latest(image), "{image}");
         }

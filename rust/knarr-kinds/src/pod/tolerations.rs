@@ -8,13 +8,13 @@ use serde::Deserialize;
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DefaultTolerationSeconds {
-    #[serde(default = "five_minutes")]
+    #[serde(default = "default_seconds")]
     not_ready_seconds: i64,
-    #[serde(default = "five_minutes")]
+    #[serde(default = "default_seconds")]
     unreachable_seconds: i64,
 }
 
-fn five_minutes() -> i64 {
+fn default_seconds() -> i64 {
     300
 }
 

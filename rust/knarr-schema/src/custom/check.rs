@@ -520,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_changed_is_forgiven() {
+    fn errors_in_unchanged_values_are_ignored() {
         let schema = value!({"type": "object", "properties": {
             "a": {"type": "integer", "maximum": 1}, "b": {"type": "integer", "maximum": 1},
             "l": {"type": "array", "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"],

@@ -61,7 +61,8 @@ pub struct Custom {
     versions: Vec<Arc<Version>>,
     stored: usize,
     /// Whether the declaration marks this version as the storage version.
-    marked: (bool, bool),
+    is_storage: bool,
+    is_served: bool,
     /// `spec.conversion.webhook` of the definition.
     webhook: Option<Value>,
     meta: TypeId,
@@ -98,7 +99,8 @@ impl Custom {
             versions: vec![Arc::clone(&own)],
             own,
             stored: 0,
-            marked: (doc.stored, doc.served),
+            is_storage: doc.stored,
+            is_served: doc.served,
             webhook: doc.webhook.as_ref().map(constant),
             meta,
             status,
@@ -109,14 +111,14 @@ impl Custom {
     /// Links the versions of one kind and returns which are served. Fails if there is no storage version.
     pub fn link(versions: &mut [&mut Custom]) -> Result<Vec<bool>, CompileError> {
         let all: Vec<Arc<Version>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
-        let stored = versions.iter().position(|one| one.marked.0);
+        let stored = versions.iter().position(|one| one.is_storage);
         let stored = stored.ok_or_else(|| CompileError::new("custom", "no version is stored"))?;
         for one in versions.iter_mut() {
             one.versions.clone_from(&all);
             one.stored = stored;
             one.webhook = one.webhook.take().filter(|_| all.len() > 1);
         }
-        Ok(versions.iter().map(|one| one.marked.1).collect())
+        Ok(versions.iter().map(|one| one.is_served).collect())
     }
 
     pub fn root(&self) -> &Node {

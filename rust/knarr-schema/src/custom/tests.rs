@@ -134,7 +134,7 @@ fn anything() -> impl Strategy<Value = Value> {
 proptest! {
     /// A second pass changes nothing, finds nothing unknown, and no input panics.
     #[test]
-    fn fitting_is_idempotent(spec in anything(), status in anything()) {
+    fn pruning_is_idempotent(spec in anything(), status in anything()) {
         let kind = custom(schema(), "v1", true);
         let types = types();
         let object = value!({"apiVersion": "a/v1", "kind": "A", "metadata": {"name": "x"}, "spec": (spec), "status": (status)});

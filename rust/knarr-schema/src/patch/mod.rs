@@ -8,6 +8,7 @@
 //! Sources of behaviour: kube-apiserver 1.34 `endpoints/handlers/patch.go`; evanphx/json-patch v4.12; apimachinery
 //! `strategicpatch`.
 
+mod go_format;
 mod json;
 mod merge;
 mod strategic;
@@ -17,11 +18,11 @@ mod tests;
 use std::borrow::Cow;
 use std::fmt;
 
+pub use go_format::go_text;
+pub(crate) use go_format::{go_name, go_syntax};
 pub use json::{json_patch, json_patch_ops};
 pub use merge::{merge_patch, merge_patch_checked};
-pub use strategic::go_text;
 pub use strategic::strategic;
-pub(crate) use strategic::{go_name, go_syntax};
 
 /// The maximum number of operations in a JSON patch. Each may copy data, so this limits the work per request
 /// (kube-apiserver has the same limit).

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_name_value_and_field() {
+    fn placeholders_are_filled_with_value_and_field() {
         let spec = Path::ROOT.field("spec");
         let path = spec.field("replicas");
         let say = |text: &str, value: Value| Text::from(text).about(&path, &value);

@@ -42,7 +42,7 @@ fn documents_are_written_as_go_writes_them() {
 }
 
 #[test]
-fn errors_have_gos_words() {
+fn error_messages_match_go() {
     for (input, expected) in [
         ("", "unexpected end of JSON input"),
         ("{", "unexpected end of JSON input"),
@@ -107,7 +107,7 @@ fn depth_is_bounded() {
 }
 
 #[test]
-fn pretty_form_is_gos() {
+fn indented_output_matches_go() {
     let mut out = Vec::new();
     write_pretty(&value!({"a": [], "b": [1, {"c": {}}]}), 2, &mut out);
     assert_eq!(

@@ -80,7 +80,7 @@ fn pointers_keep_their_zeros() {
 }
 
 #[test]
-fn quantities_are_answered_canonical() {
+fn decoded_quantities_are_canonical() {
     let pod = value!({"spec": {"containers": [{"resources": {"limits": {"memory": "0.5Gi", "cpu": 2}}}]}});
     let back = decode(&TYPES, id("Pod"), &encode(&TYPES, id("Pod"), &pod).unwrap()).unwrap();
     let container = &back.path(&["spec", "containers"]).unwrap().as_list().unwrap()[0];
@@ -204,7 +204,7 @@ fn round_trips(group: &str, version: &str, kind: &str) {
 }
 
 #[test]
-fn generated_values_come_back() {
+fn generated_values_round_trip() {
     for (group, version, kind) in [
         ("", "v1", "Pod"),
         ("", "v1", "Service"),

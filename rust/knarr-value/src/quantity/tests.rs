@@ -47,7 +47,7 @@ fn canonical_forms_are_kubernetes() {
 }
 
 #[test]
-fn errors_have_apimachinerys_words() {
+fn error_messages_match_apimachinery() {
     let format = "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
     let suffix = "unable to parse quantity's suffix";
     for (text, expected) in [

@@ -1,8 +1,7 @@
 //! Label selectors and how they match.
 
-use super::{parse, validate};
 use crate::error::quote;
-use crate::{Error, Map, Result, Str, Value};
+use crate::{Error, Map, Result, Str, Value, formats};
 
 /// Anything with labels: the header of a stored object, a map, a list of pairs.
 pub trait Labels {
@@ -79,7 +78,7 @@ impl Requirement {
         use Operator::{DoesNotExist, DoubleEquals, Equals, Exists, GreaterThan, In, LessThan, NotEquals, NotIn};
         let key = key.into();
         let mut errors = Vec::new();
-        let sentences = validate::qualified_name(&key);
+        let sentences = formats::qualified_name(&key);
         if !sentences.is_empty() {
             errors.push(format!("key: Invalid value: {}: {}", quote(&key), sentences.join("; ")));
         }
@@ -105,7 +104,7 @@ impl Requirement {
             }
         }
         for (i, v) in values.iter().enumerate() {
-            let sentences = validate::label_value(v);
+            let sentences = formats::label_value(v);
             if !sentences.is_empty() {
                 errors.push(format!("values[{i}][{key}]: Invalid value: {}: {}", quote(v), sentences.join("; ")));
             }
@@ -142,8 +141,8 @@ impl Requirement {
 /// A conjunction of requirements, or a selector that matches nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct LabelSelector {
-    requirements: Vec<Requirement>,
-    nothing: bool,
+    pub(super) requirements: Vec<Requirement>,
+    pub(super) nothing: bool,
 }
 
 impl LabelSelector {
@@ -163,15 +162,6 @@ impl LabelSelector {
 
     pub fn is_nothing(&self) -> bool {
         self.nothing
-    }
-
-    /// Parses the text form: `app=web,tier in (a, b),!old`. "" matches everything. Terms are sorted by key.
-    ///
-    /// Errors: [`Error::LabelSelector`] with the text of labels.Parse.
-    pub fn parse(text: &str) -> Result<Self> {
-        let mut requirements = parse::requirements(text)?;
-        requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
-        Ok(LabelSelector { requirements, nothing: false })
     }
 
     /// Parses the object form, `{matchLabels: {..}, matchExpressions: [{key, operator, values}]}`. Null matches

@@ -1,9 +1,8 @@
 //! Parses the text form of label selectors, like apimachinery's Lexer and Parser, with the same error texts.
 
-use super::label::{Operator, Requirement};
-use super::validate;
+use super::label::{LabelSelector, Operator, Requirement};
 use crate::error::quote;
-use crate::{Error, Result, Str};
+use crate::{Error, Result, Str, formats};
 use std::collections::BTreeSet;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +89,18 @@ fn found(literal: &str, expected: &str) -> Error {
     Error::LabelSelector(format!("found '{literal}', expected: {expected}"))
 }
 
-pub(super) fn requirements(text: &str) -> Result<Vec<Requirement>> {
+impl LabelSelector {
+    /// Parses the text form: `app=web,tier in (a, b),!old`. "" matches everything. Terms are sorted by key.
+    ///
+    /// Errors: [`Error::LabelSelector`] with the text of labels.Parse.
+    pub fn parse(text: &str) -> Result<Self> {
+        let mut requirements = requirements(text)?;
+        requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
+        Ok(LabelSelector { requirements, nothing: false })
+    }
+}
+
+fn requirements(text: &str) -> Result<Vec<Requirement>> {
     let mut p = Parser { items: scan(text), at: 0 };
     let mut out = Vec::new();
     loop {
@@ -145,7 +155,7 @@ impl Parser {
         if token != Token::Identifier {
             return Err(found(&key, "identifier"));
         }
-        let sentences = validate::qualified_name(&key);
+        let sentences = formats::qualified_name(&key);
         if !sentences.is_empty() {
             let message = format!("<nil>: Invalid value: {}: {}", quote(&key), sentences.join("; "));
             return Err(Error::LabelSelector(message));

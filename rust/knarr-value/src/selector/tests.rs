@@ -122,10 +122,11 @@ fn field_selectors() {
 
 proptest! {
     #[test]
-    fn shown_text_reads_back(text in r"(!?[a-c]{1,3}|[a-c](=|==|!=)[a-c]{0,2}|[a-c] (in|notin) \([a-c,]{0,6}\))(,[a-d])?") {
-        if let Ok(s) = LabelSelector::parse(&text) {
-            prop_assert_eq!(LabelSelector::parse(&s.to_string()), Ok(s));
-        }
+    fn a_printed_selector_parses_to_itself(
+        text in r"(!?[a-c]{1,3}|[a-c](=|==|!=)[a-c]{0,2}|[a-c] (in|notin) \(,?([a-c]{1,2}(,,?[a-c]){0,2},?)?\))(,[a-d])?"
+    ) {
+        let selector = LabelSelector::parse(&text).unwrap();
+        prop_assert_eq!(LabelSelector::parse(&selector.to_string()), Ok(selector));
     }
 
     #[test]

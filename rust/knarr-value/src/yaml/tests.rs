@@ -7,7 +7,7 @@ fn one(text: &str) -> Value {
 }
 
 #[test]
-fn scalars_are_what_kubectls_users_know() {
+fn scalars_resolve_as_in_kubectl() {
     for (text, expected) in [
         ("0644", value!(420)),
         ("0o644", value!(420)),
@@ -114,7 +114,7 @@ fn a_path_leads_to_its_line() {
 }
 
 #[test]
-fn errors_say_where() {
+fn errors_have_a_position() {
     for text in ["a: b: c", "a: [1", "a:\n\tb: 1", "a: *nowhere", "a: .nan", "{[1]: 2}", "a: 'x", "%", "<<: 1"] {
         match parse_all(text.as_bytes()) {
             Err(Error::Yaml { line, message, .. }) => {
@@ -157,7 +157,7 @@ fn copies_are_bounded_by_their_bytes() {
 }
 
 #[test]
-fn the_written_form_is_kubectls() {
+fn output_matches_kubectl() {
     let v = value!({
         "metadata": {"name": "a", "labels": {"b": "y", "a": "1", "c": ""}},
         "kind": "Pod",

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::View;
 use super::subscription::{Mapping, Subscription, SubscriptionId};
+use super::{Touched, View};
 use crate::Error;
-use crate::ownership::Touched;
 use crate::path::OWNERS;
 use crate::record::Record;
 use crate::scan::text_of;

@@ -1,0 +1,160 @@
+//! Evaluates comprehensions: `all`, `exists`, `map` and the other macros that loop.
+
+use super::{LIST, Run, truth};
+use crate::compiler::plan::{Loop, LoopKind, Op};
+use crate::library::lists;
+use crate::runtime::val::{Fault, OwnMap, Result, Val, fault, no_overload};
+
+impl<'a> Run<'a, '_> {
+    pub(super) fn run_loop(&mut self, part: &'a Loop) -> Result<Val<'a>> {
+        let range = self.eval(&part.range)?;
+        let outside = self.variables.len();
+        let mut found = Collected::default();
+        let mut left = range.size().unwrap_or(0);
+        let mut step = |run: &mut Self, first: Val<'a>, second: Option<Val<'a>>| {
+            left = left.saturating_sub(1);
+            run.variables.push(first);
+            run.variables.extend(second);
+            let done = run.step(part, &mut found);
+            run.variables.truncate(outside);
+            // The condition is tested once more, if there is another element.
+            if done? && left > 0 {
+                run.pay(part.kind.condition())?;
+            }
+            Ok(found.decided)
+        };
+        match &range {
+            Val::List(list) => {
+                for (i, item) in list.iter().enumerate() {
+                    let item = item?;
+                    let index = Val::Int(i as i64);
+                    let (first, second) = if part.two { (index, Some(item)) } else { (item, None) };
+                    if step(self, first, second)? {
+                        break;
+                    }
+                }
+            }
+            Val::Map(map) => {
+                for (key, value) in map.iter() {
+                    let value = if part.two { Some(value?) } else { None };
+                    if step(self, key, value)? {
+                        break;
+                    }
+                }
+            }
+            other => return fault(format!("got '{}', expected iterable type", go_type(other))),
+        }
+        self.pay(if part.kind == LoopKind::ExistsOne { 2 } else { 1 })?;
+        found.finish(part.kind)
+    }
+
+    /// Runs one iteration and returns whether it decides the result. Costs follow the macro's expansion (`ast::Fold`),
+    /// in which an error is stored in the accumulator and the loop continues.
+    fn step(&mut self, part: &'a Loop, found: &mut Collected<'a>) -> Result<bool> {
+        if let Some(filter) = &part.filter {
+            match self.side(filter)?.and_then(truth) {
+                Ok(true) => {}
+                Ok(false) => return Ok(false),
+                Err(fault) => {
+                    found.error = Some(fault);
+                    return Ok(false);
+                }
+            }
+        }
+        self.pay(part.kind.condition())?;
+        let value = self.side(&part.body)?;
+        value.iter().try_for_each(|value| self.memory.count(value))?;
+        let outcome = match part.kind {
+            LoopKind::All | LoopKind::Exists => {
+                self.pay(1)?;
+                value.and_then(truth).map(|b| found.decided = b == (part.kind == LoopKind::Exists))
+            }
+            LoopKind::ExistsOne => match value.and_then(truth) {
+                Ok(one) => {
+                    self.pay(if one { 2 } else { 0 })?;
+                    found.count += u64::from(one);
+                    Ok(())
+                }
+                Err(fault) => {
+                    found.error = None;
+                    Err(fault)
+                }
+            },
+            LoopKind::List => {
+                self.pay(2 + if matches!(part.body, Op::Constant(_)) { 0 } else { LIST })?;
+                value.map(|value| found.list.push(value))
+            }
+            LoopKind::Map => {
+                self.pay(3)?;
+                let key = self.variables.iter().rev().nth(1).cloned().unwrap_or(Val::Null);
+                value.and_then(|value| lists::insert(&mut found.map, key, value))
+            }
+            LoopKind::Entries => {
+                self.pay(2)?;
+                value.and_then(|entries| match entries {
+                    Val::Map(entries) => {
+                        entries.iter().try_for_each(|(key, value)| lists::insert(&mut found.map, key, value?))
+                    }
+                    _ => no_overload(),
+                })
+            }
+        };
+        if let Err(fault) = outcome {
+            found.error = found.error.take().or(Some(fault));
+        }
+        Ok(found.decided)
+    }
+}
+
+/// The Go type name that Kubernetes reports for a value other than a list or map.
+fn go_type(value: &Val<'_>) -> &'static str {
+    match value {
+        Val::Null => "types.Null",
+        Val::Bool(_) => "types.Bool",
+        Val::Int(_) => "types.Int",
+        Val::Uint(_) => "types.Uint",
+        Val::Double(_) => "types.Double",
+        Val::Str(_) => "types.String",
+        Val::Bytes(_) => "types.Bytes",
+        Val::Duration(_) => "types.Duration",
+        Val::Time(_) => "types.Timestamp",
+        Val::Optional(_) => "*types.Optional",
+        _ => "*types.Type",
+    }
+}
+
+impl LoopKind {
+    /// The cost of testing the loop condition.
+    fn condition(self) -> u64 {
+        match self {
+            LoopKind::All => 2,
+            LoopKind::Exists => 3,
+            _ => 0,
+        }
+    }
+}
+
+/// The partial result of a loop.
+#[derive(Default)]
+struct Collected<'a> {
+    decided: bool,
+    error: Option<Fault>,
+    count: u64,
+    list: Vec<Val<'a>>,
+    map: OwnMap<'a>,
+}
+
+impl<'a> Collected<'a> {
+    fn finish(self, kind: LoopKind) -> Result<Val<'a>> {
+        match (self.decided, self.error) {
+            (false, Some(fault)) => Err(fault),
+            (decided, _) => Ok(match kind {
+                LoopKind::All => Val::Bool(!decided),
+                LoopKind::Exists => Val::Bool(decided),
+                LoopKind::ExistsOne => Val::Bool(self.count == 1),
+                LoopKind::List => Val::list(self.list),
+                LoopKind::Map | LoopKind::Entries => self.map.into(),
+            }),
+        }
+    }
+}

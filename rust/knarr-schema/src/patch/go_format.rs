@@ -1,0 +1,59 @@
+//! Prints values and their types like Go's fmt package, for error messages.
+
+use knarr_value::{Map, Value};
+
+/// The name of the decoded type in Go's reflection.
+pub(crate) fn go_name(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "%!s(<nil>)",
+        Value::Bool(_) => "bool",
+        Value::Int(_) => "int64",
+        Value::Float(_) => "float64",
+        Value::Str(_) => "string",
+        Value::List(_) => "[]interface {}",
+        Value::Map(_) => "map[string]interface {}",
+    }
+}
+
+/// Go's `%v`, with maps sorted by key.
+pub fn go_text(value: &Value) -> String {
+    match value {
+        Value::Null => "<nil>".into(),
+        Value::Str(s) => s.to_string(),
+        Value::List(items) => go_list(items),
+        Value::Map(map) => go_map(map),
+        Value::Bool(b) => b.to_string(),
+        Value::Int(i) => i.to_string(),
+        Value::Float(f) => f.to_string(),
+    }
+}
+
+/// Go's `%#v`.
+pub(crate) fn go_syntax(value: &Value) -> String {
+    match value {
+        Value::Null => "interface {}(nil)".into(),
+        Value::Str(s) => crate::error::quote(s),
+        Value::List(items) => {
+            format!("[]interface {{}}{{{}}}", items.iter().map(go_syntax).collect::<Vec<_>>().join(", "))
+        }
+        Value::Map(map) => {
+            let mut entries: Vec<_> = map.iter().collect();
+            entries.sort_by(|a, b| a.0.cmp(b.0));
+            let entry = |(key, value): (&knarr_value::Str, &Value)| {
+                format!("{}:{}", crate::error::quote(key), go_syntax(value))
+            };
+            format!("map[string]interface {{}}{{{}}}", entries.into_iter().map(entry).collect::<Vec<_>>().join(", "))
+        }
+        scalar => go_text(scalar),
+    }
+}
+
+pub(super) fn go_list(items: &[Value]) -> String {
+    format!("[{}]", items.iter().map(go_text).collect::<Vec<_>>().join(" "))
+}
+
+pub(super) fn go_map(map: &Map) -> String {
+    let mut entries: Vec<_> = map.iter().collect();
+    entries.sort_by(|a, b| a.0.cmp(b.0));
+    format!("map[{}]", entries.iter().map(|(k, v)| format!("{k}:{}", go_text(v))).collect::<Vec<_>>().join(" "))
+}
