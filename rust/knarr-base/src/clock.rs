@@ -48,7 +48,7 @@ impl WallTime {
     fn date_and_time(self) -> String {
         let seconds = self.0.div_euclid(1_000_000);
         let (day, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-        let (year, month, day) = civil(day);
+        let (year, month, day) = civil_from_days(day);
         format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}", second / 3600, second / 60 % 60, second % 60)
     }
 }
@@ -56,7 +56,8 @@ impl WallTime {
 /// Year, month and day from the number of days since 1970-01-01. Internally the year begins on the first of March, so
 /// that the leap day is its last day and one formula works for all months (Hinnant, "chrono-Compatible Low-Level Date
 /// Algorithms").
-fn civil(days: i64) -> (i64, i64, i64) {
+#[must_use]
+pub fn civil_from_days(days: i64) -> (i64, i64, i64) {
     let shifted = days + 719_468; // days since 0000-03-01
     let era = shifted.div_euclid(146_097); // 400 years each
     let of_era = shifted.rem_euclid(146_097);

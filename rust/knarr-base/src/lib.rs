@@ -15,7 +15,6 @@ use std::pin::Pin;
 
 pub mod clock;
 pub mod disk;
-pub mod fault;
 pub mod limits;
 pub mod marks;
 pub mod net;

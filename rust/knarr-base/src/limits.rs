@@ -1,7 +1,27 @@
-//! The limits that bound memory and time, with units and reasons. Reaching one is a normal case with a defined response.
+//! The limits that bound memory and time, with units and reasons. Reaching one is a normal case with a defined
+//! response.
 //!
-//! A limit of one parser or protocol is next to its code; docs/limits.md lists all that clients can reach. Limits that a
-//! core gets as a value (the `Options` of its crate) are smaller in simulations, so that rare paths run often.
+//! A limit of one parser or protocol is next to its code; docs/limits.md lists all that clients can reach. Limits that
+//! a core gets as a value (the `Options` of its crate) are smaller in simulations, so that rare paths run often.
+
+// The build fails if the limits contradict each other.
+const _: () = {
+    // The largest entry is an almost full one plus the largest transaction.
+    assert!(ENTRY_BYTES_MAX + TXN_BYTES_MAX <= SYNC_BYTES_MAX);
+    assert!(SYNC_BYTES_MAX <= PROPOSAL_QUEUE_BYTES_MAX && SYNC_BYTES_MAX as u64 <= SEGMENT_BYTES);
+    assert!(SYNC_BYTES_MAX <= ENTRY_CACHE_BYTES_MAX && ENTRY_CACHE_BYTES_MAX <= ENTRIES_FOR_RECEIVER_BYTES_MAX);
+    assert!(FIRST_SEGMENT_BYTES <= SEGMENT_BYTES);
+    assert!(FIRST_SEGMENT_BYTES.is_multiple_of(crate::disk::SECTOR_BYTES as u64));
+    assert!(SEGMENT_BYTES.is_multiple_of(crate::disk::SECTOR_BYTES as u64));
+    assert!(TXN_BYTES_MAX <= REQUEST_BODY_BYTES_MAX && TXN_BYTES_MAX < WATCH_RING_BYTES_MAX);
+    // A watcher's last bookmark is always within the history.
+    assert!((WATCH_BOOKMARK_SECONDS as u64) < WATCH_RING_AGE_SECONDS_MAX);
+    assert!(WATCH_RING_AGE_SECONDS_MAX <= HISTORY_SECONDS && MAINTENANCE_SECONDS < HISTORY_SECONDS);
+    // A few lost heartbeats start no election, and a request outlasts the longest election timeout and a retry.
+    assert!(5 * HEARTBEAT_TICKS <= ELECTION_TICKS && STAGGER_TICKS < ELECTION_TICKS as u64);
+    assert!(2 * ELECTION_TICKS as u64 <= SILENT_TICKS_MAX);
+    assert!(2 * ELECTION_TICKS as u64 + RETRY_TICKS < PATIENCE_TICKS_MAX);
+};
 
 /// Bytes of one encoded transaction. This is etcd's `--max-request-bytes`, so that knarr accepts and refuses the same
 /// transactions, with the same message.
@@ -21,9 +41,6 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Bytes of the very first log segment. A new store does not have to wait until a large one is filled with zeros (0.45
 /// s for 64 MiB on a slow disk, 0.03 s for this). The first large one is created in the background.
 pub const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
-/// Number of zero-filled files kept for the next segments. One is enough if filling it takes less time than using up a
-/// segment.
-pub const SPARE_SEGMENTS_MAX: usize = 1;
 /// Bytes of applied entries kept in memory for members that lag behind. A member that lags further gets a snapshot.
 pub const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
 /// Bytes of entries kept in memory while a member receives a snapshot, because it needs them afterwards: one minute of
@@ -40,14 +57,13 @@ pub const SNAPSHOT_PAGE_BYTES: usize = 256 << 10;
 /// Keys that a walk reads under one lock. If a list copies 2 kB for each, 128 take about 50 us, the longest time that a
 /// writer waits for a reader.
 pub const RANGE_KEYS_PER_LOCK: usize = 128;
-/// Seconds of history that reads at a revision and resumed watches can rely on (Kubernetes' `--etcd-compaction-interval`).
+/// Seconds of history that reads at a revision and resumed watches can rely on (Kubernetes'
+/// `--etcd-compaction-interval`).
 pub const HISTORY_SECONDS: u64 = 300;
 /// Seconds between two checks of history, snapshots and leases.
 pub const MAINTENANCE_SECONDS: u64 = 5;
 /// Bytes of superseded versions in memory beyond which history is compacted early.
 pub const HISTORY_BYTES_MAX: usize = 512 << 20;
-/// Changes in history beyond which it is compacted early. Each costs about 50 bytes in addition to its version.
-pub const HISTORY_CHANGES_MAX: usize = 4 << 20;
 /// Number of superseded versions of one key that are each encoded relative to the next one, before one is stored in
 /// full. Reading the oldest one decodes at most this many, at about 5 us each.
 pub const DELTA_CHAIN_MAX: usize = 16;

@@ -12,7 +12,7 @@ pub trait Net: Send {
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>);
 }
 
-/// The network of a group with one member: there is nobody to talk to.
+/// The network of a group with one member, which discards all messages.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Nobody;
 

@@ -3,19 +3,18 @@
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-/// Runs `work` until it returns. After a panic, `tell` is called to log it and possibly to pause; then `work` starts
-/// again.
+/// Runs `work` until it returns. After a panic, it calls `on_panic`, which may log and pause, and starts `work` again.
 ///
 /// `work` must create its state itself each time, so that a panic leaves nothing half done. State that it shares with
 /// others must survive a panic, such as values behind locks that are held only for single assignments.
-pub fn restarting(mut work: impl FnMut(), mut tell: impl FnMut(&str)) {
+pub fn restarting(mut work: impl FnMut(), mut on_panic: impl FnMut(&str)) {
     while let Err(panic) = catch_unwind(AssertUnwindSafe(&mut work)) {
-        tell(text(&*panic));
+        on_panic(panic_message(&*panic));
     }
 }
 
-/// What a panic said.
-fn text(panic: &(dyn Any + Send)) -> &str {
+/// The message of a panic.
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let literal = panic.downcast_ref::<&str>().copied();
     literal.or_else(|| panic.downcast_ref::<String>().map(String::as_str)).unwrap_or("a panic without words")
 }

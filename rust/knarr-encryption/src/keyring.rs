@@ -9,7 +9,7 @@
 
 use crate::keys::{Error, ID_BYTES, KEY_BYTES, Key, Keys, OVERHEAD_BYTES, key_id};
 
-/// The path of the record. Without it, Secrets are stored as they are.
+/// The path of the record. Without that record, Secrets are stored unencrypted.
 pub const KEYRING: &[u8] = b"knarr/encryption/keyring";
 
 /// The content of the record.
@@ -22,7 +22,7 @@ pub struct Keyring<'a> {
 }
 
 impl<'a> Keyring<'a> {
-    /// A damaged record names a key that nobody has, so that no Secret is written.
+    /// Parses the record. A damaged one yields an unknown key id, so that no Secret is written.
     #[must_use]
     pub fn parse(value: &'a [u8]) -> Self {
         let (id, handover) = value.split_at(ID_BYTES.min(value.len()));

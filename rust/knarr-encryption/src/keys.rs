@@ -51,21 +51,14 @@ pub(crate) fn id_in(value: &[u8]) -> Option<&str> {
 }
 
 /// Why a value cannot be encrypted or decrypted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Error {
+    #[error("this master lacks the encryption key {id}")]
     Missing { id: String },
+    #[error("the encrypted value is damaged, or belongs to another record")]
     Damaged,
+    #[error("the cipher or the source of random numbers failed")]
     Cipher,
-}
-
-impl std::fmt::Display for Error {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Missing { id } => write!(f, "this master lacks the encryption key {id}"),
-            Self::Damaged => f.write_str("the encrypted value is damaged, or belongs to another record"),
-            Self::Cipher => f.write_str("the cipher or the source of random numbers failed"),
-        }
-    }
 }
 
 /// The known keys, by id.

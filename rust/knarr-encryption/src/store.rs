@@ -1,4 +1,4 @@
-//! [`EncryptedStore`]. Calls that concern no Secret cost a comparison of their keys, and are passed on.
+//! A store that encrypts Secrets. Calls for other keys are passed on after a check of their prefix.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use knarr_base::{BoxFuture, Revision};
 use knarr_store::{
-    Change, Cmp, Compare, KeySpace, Lease, Op, OpResult, Page, Record, Sink, Standing, Store, StoreError, Txn,
-    TxnOutcome, Usage, Visit,
+    Change, Cmp, Compare, KeySpace, Lease, Machine, Op, OpResult, Page, Record, Sink, Standing, Store, StoreError, Txn,
+    TxnOutcome, Visit,
 };
 use parking_lot::RwLock;
 
@@ -29,7 +29,7 @@ pub struct EncryptedStore {
     cipher: Arc<Cipher>,
 }
 
-/// The part that sinks need. The inner store owns those, so this refers to it weakly.
+/// The keys, shared with the sinks. The inner store owns the sinks, so the reference to it is weak.
 struct Cipher {
     inner: Weak<dyn Store>,
     keys: RwLock<Keys>,
@@ -52,12 +52,12 @@ fn concerns_secrets(txn: &Txn) -> bool {
     })
 }
 
-fn failed(path: &[u8], error: &Error) -> StoreError {
+fn to_store_error(path: &[u8], error: &Error) -> StoreError {
     StoreError::External { message: format!("{}: {error}", String::from_utf8_lossy(path)) }
 }
 
 impl Cipher {
-    /// A key; if it is unknown, it may have been handed over.
+    /// Looks up a key, first among the known ones and then in the keyring's handover.
     fn key(&self, id: &str) -> Option<Key> {
         if let Some(key) = self.keys.read().get(id) {
             return Some(key);
@@ -71,14 +71,14 @@ impl Cipher {
 
     fn encrypt(&self, id: &str, path: &[u8], plain: &[u8]) -> Result<Bytes, StoreError> {
         self.key(id);
-        self.keys.read().encrypt(id, path, plain).map(Bytes::from).map_err(|error| failed(path, &error))
+        self.keys.read().encrypt(id, path, plain).map(Bytes::from).map_err(|error| to_store_error(path, &error))
     }
 
-    /// A record of [`SPACE`] as it was written.
+    /// Decrypts a record of [`SPACE`]. One that is not encrypted is returned unchanged.
     fn decrypt(&self, path: &[u8], record: &Arc<Record>) -> Result<Arc<Record>, StoreError> {
         let Some(id) = id_in(&record.value).filter(|_| path.starts_with(SECRETS)) else { return Ok(record.clone()) };
         self.key(id);
-        let value = self.keys.read().decrypt(path, &record.value).map_err(|error| failed(path, &error))?;
+        let value = self.keys.read().decrypt(path, &record.value).map_err(|error| to_store_error(path, &error))?;
         Ok(Arc::new(Record { value: value.into(), ..Record::clone(record) }))
     }
 
@@ -136,7 +136,7 @@ impl Sink for DecryptingSink {
 }
 
 impl EncryptedStore {
-    /// One that has no keys yet.
+    /// Creates a store without keys.
     #[must_use]
     pub fn new(inner: Arc<dyn Store>) -> Self {
         let cipher = Arc::new(Cipher { inner: Arc::downgrade(&inner), keys: RwLock::default() });
@@ -158,7 +158,7 @@ impl EncryptedStore {
     ///
     /// Errors: there are no random numbers.
     pub fn keyring(current: &Key, others: &[Key]) -> Result<Vec<u8>, StoreError> {
-        Keyring::encode(current, others).map_err(|error| failed(KEYRING, &error))
+        Keyring::encode(current, others).map_err(|error| to_store_error(KEYRING, &error))
     }
 
     /// The number of Secrets by the id of their key; "" stands for those that are not encrypted.
@@ -237,16 +237,8 @@ impl EncryptedStore {
 }
 
 impl Store for EncryptedStore {
-    fn revision(&self, space: KeySpace) -> Revision {
-        self.inner.revision(space)
-    }
-
-    fn compacted(&self, space: KeySpace) -> Revision {
-        self.inner.compacted(space)
-    }
-
-    fn usage(&self, space: KeySpace) -> Usage {
-        self.inner.usage(space)
+    fn machine(&self) -> &Machine {
+        self.inner.machine()
     }
 
     fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {

@@ -5,26 +5,26 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use knarr_base::Revision;
-use knarr_store::StoreError;
+use knarr_store::{Record, StoreError};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Request, Status};
 
 use crate::api::kv_client::KvClient;
-use crate::api::{CompactionRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use crate::api::{CompactionRequest, KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse};
 
 /// A member that takes longer for a read is overloaded or cut off.
-const READ: Duration = Duration::from_millis(1500);
+const READ_TIMEOUT: Duration = Duration::from_millis(1500);
 /// etcd itself gives up after 7 s.
-const WRITE: Duration = Duration::from_secs(8);
-/// Between two rounds through all members.
-const PAUSE: Duration = Duration::from_millis(50);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The pause after all members have been tried.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// The members of etcd that the user named.
+/// A client for the configured members of etcd.
 pub struct Calls {
     members: Vec<(String, Channel)>,
-    /// The one in use.
+    /// The index of the member in use.
     at: AtomicUsize,
 }
 
@@ -75,31 +75,33 @@ pub fn is_denied(status: &Status) -> bool {
 }
 
 /// What a failed call means for the next step.
-enum Next {
+enum FailureKind {
     /// Nothing was sent, or nothing was done with it.
-    AskAnother,
+    Retryable,
     Unknown,
     Refused,
 }
 
-fn next(status: &Status) -> Next {
+fn classify(status: &Status) -> FailureKind {
     let mut source = status.source();
     while let Some(error) = source {
         if error.is::<ConnectError>() {
-            return Next::AskAnother;
+            return FailureKind::Retryable;
         }
         source = error.source();
     }
     let text = status.message();
     match status.code() {
-        Code::Unavailable if text.contains("no leader") => Next::AskAnother,
-        Code::ResourceExhausted if text.contains("too many requests") => Next::AskAnother,
-        Code::Unavailable | Code::Cancelled | Code::Unknown | Code::DeadlineExceeded | Code::Internal => Next::Unknown,
-        _ => Next::Refused,
+        Code::Unavailable if text.contains("no leader") => FailureKind::Retryable,
+        Code::ResourceExhausted if text.contains("too many requests") => FailureKind::Retryable,
+        Code::Unavailable | Code::Cancelled | Code::Unknown | Code::DeadlineExceeded | Code::Internal => {
+            FailureKind::Unknown
+        }
+        _ => FailureKind::Refused,
     }
 }
 
-/// A request that a member without a leader refuses at once.
+/// Wraps a message so that a member without a leader rejects it at once.
 pub fn led<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
@@ -109,6 +111,21 @@ pub fn led<T>(message: T) -> Request<T> {
 /// A client without limits on the size of messages: a page of objects is large.
 pub fn kv(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel).max_decoding_message_size(usize::MAX).max_encoding_message_size(usize::MAX)
+}
+
+/// Converts etcd's key-value pair to a record.
+pub fn record(kv: KeyValue) -> Record {
+    Record {
+        value: kv.value.into(),
+        create_revision: Revision(kv.create_revision.cast_unsigned()),
+        mod_revision: Revision(kv.mod_revision.cast_unsigned()),
+        version: kv.version.cast_unsigned(),
+        lease: kv.lease.cast_unsigned(),
+    }
+}
+
+pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
+    Revision(header.map_or(0, |header| header.revision.cast_unsigned()))
 }
 
 impl Calls {
@@ -127,10 +144,11 @@ impl Calls {
         (at, self.members[at].1.clone())
     }
 
-    /// From now on uses another member than number `failed`.
+    /// Switches to the next member, if member `failed` is still in use.
     pub fn leave(&self, failed: usize) {
         let next = (failed + 1) % self.members.len();
         let _ = self.at.compare_exchange(failed, next, Ordering::Relaxed, Ordering::Relaxed);
+        tracing::debug!(address = self.members[failed].0, "call to etcd failed");
     }
 
     /// A call that may be repeated. Asks one member after the other for up to `limit`.
@@ -139,7 +157,7 @@ impl Calls {
         limit: Duration,
         call: impl Fn(Channel) -> F,
     ) -> Result<T, Failure> {
-        self.read_within(limit, READ.min(limit), call).await
+        self.read_within(limit, READ_TIMEOUT.min(limit), call).await
     }
 
     /// Like `read`, and waits up to `attempt` for each member.
@@ -155,7 +173,9 @@ impl Calls {
             let (at, channel) = self.current();
             match timeout(attempt, call(channel)).await {
                 Ok(Ok(answer)) => return Ok(answer),
-                Ok(Err(status)) if matches!(next(&status), Next::Refused) => return Err(Failure::Refused(status)),
+                Ok(Err(status)) if matches!(classify(&status), FailureKind::Refused) => {
+                    return Err(Failure::Refused(status));
+                }
                 Ok(Err(_)) | Err(_) => self.leave(at),
             }
             tried += 1;
@@ -163,7 +183,7 @@ impl Calls {
                 return Err(Failure::Unanswered);
             }
             if tried % self.members.len() == 0 {
-                sleep(PAUSE).await;
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -175,7 +195,7 @@ impl Calls {
     ) -> Result<T, Failure> {
         for _ in 0..self.members.len() {
             let (at, channel) = self.current();
-            let status = match timeout(WRITE, call(channel)).await {
+            let status = match timeout(WRITE_TIMEOUT, call(channel)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) => status,
                 Err(_) => {
@@ -183,13 +203,13 @@ impl Calls {
                     return Err(Failure::Unknown);
                 }
             };
-            match next(&status) {
-                Next::Refused => return Err(Failure::Refused(status)),
-                Next::Unknown => {
+            match classify(&status) {
+                FailureKind::Refused => return Err(Failure::Refused(status)),
+                FailureKind::Unknown => {
                     self.leave(at);
                     return Err(Failure::Unknown);
                 }
-                Next::AskAnother => self.leave(at),
+                FailureKind::Retryable => self.leave(at),
             }
         }
         Err(Failure::Unanswered)
@@ -215,7 +235,7 @@ impl Calls {
         let request = CompactionRequest { revision: revision.0.cast_signed() };
         let call = |channel: Channel| async move { kv(channel).compact(request).await.map(|_| ()) };
         match self.read(limit, call).await {
-            // somebody else was faster
+            // Another client has already compacted this revision.
             Err(Failure::Refused(status)) if matches!(refusal(&status), StoreError::Compacted { .. }) => Ok(()),
             done => done,
         }

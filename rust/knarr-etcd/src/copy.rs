@@ -3,10 +3,8 @@
 //! Clients compare revisions, so they must never go back. In a new etcd, every record gets the revision that it had:
 //! etcd counts one for each transaction, and the gaps are filled with transactions that only write the key
 //! `PREFIX/copy`. If etcd is already beyond the first revision, because others use it, the records get new revisions,
-//! all of which are greater than those of the source. The exception is a gap that would take hours to fill, as a restored
-//! backup has: then revisions do go back, and clients list again because theirs are too large.
-
-use std::fmt;
+//! all of which are greater than those of the source. The exception is a gap that would take hours to fill, as a
+//! restored backup has: then revisions do go back, and clients list again because theirs are too large.
 
 use bytes::Bytes;
 use knarr_base::Revision;
@@ -15,22 +13,22 @@ use tokio::task::JoinSet;
 
 use crate::api::request_op::Request;
 use crate::api::{PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::client::{Calls, Failure};
-use crate::connect::{ConnectError, Options};
-use crate::feed::record;
+use crate::client::{Calls, Failure, record, revision_of};
+use crate::connect::Options;
+use crate::error::ConnectError;
 use crate::layout::{Layout, Place};
 use crate::pages::Pages;
 use crate::preflight::{failed, inspect, marker};
 use crate::store::Worker;
-use crate::txn::{OPS_MAX, revision_of};
+use crate::txn::OPS_MAX;
 
 /// How many transactions fill a gap at the same time.
-const FILLING: u64 = 256;
+const FILL_CONCURRENCY: u64 = 256;
 /// The largest gap between the revisions of etcd and of the source that is filled.
 const GAP_MAX: u64 = 500_000_000;
 /// Bytes of records in one transaction.
 const BATCH_BYTES: usize = 512 << 10;
-const ANSWER: std::time::Duration = std::time::Duration::from_secs(20);
+const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// What was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,50 +41,29 @@ pub struct Copied {
 }
 
 /// Why a copy failed. What was written so far stays under the prefix, which no cluster can use then.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CopyError {
     /// Nothing was written.
-    Connect(ConnectError),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
     /// The prefix is in use.
+    #[error("{prefix} in etcd already holds data")]
     Taken { prefix: String },
     /// The source cannot be read, or etcd refuses a write.
-    Store(StoreError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// Others write to this etcd, so the revisions cannot be kept.
+    #[error("somebody else writes to this etcd during the copy")]
     Busy,
     /// A record in etcd differs from the source.
+    #[error("the copy of {key} differs from the original")]
     Differs { key: String },
-}
-
-impl fmt::Display for CopyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Connect(error) => error.fmt(f),
-            Self::Taken { prefix } => write!(f, "{prefix} in etcd already holds data"),
-            Self::Store(error) => error.fmt(f),
-            Self::Busy => f.write_str("somebody else writes to this etcd during the copy"),
-            Self::Differs { key } => write!(f, "the copy of {key} differs from the original"),
-        }
-    }
-}
-
-impl std::error::Error for CopyError {}
-
-impl From<ConnectError> for CopyError {
-    fn from(error: ConnectError) -> Self {
-        Self::Connect(error)
-    }
 }
 
 impl From<Failure> for CopyError {
     fn from(failure: Failure) -> Self {
         Self::Store(failure.into())
-    }
-}
-
-impl From<StoreError> for CopyError {
-    fn from(error: StoreError) -> Self {
-        Self::Store(error)
     }
 }
 
@@ -137,7 +114,7 @@ impl Target {
     async fn fill(&mut self, end: Revision) -> Result<(), CopyError> {
         while self.at < end {
             let mut running = JoinSet::new();
-            for _ in 0..FILLING.min(end.0 - self.at.0) {
+            for _ in 0..FILL_CONCURRENCY.min(end.0 - self.at.0) {
                 let (calls, success) = (self.calls.clone(), vec![put(&self.filler, &Bytes::new())]);
                 running.spawn(async move { calls.txn(TxnRequest { success, ..TxnRequest::default() }).await });
             }
@@ -150,7 +127,7 @@ impl Target {
     }
 }
 
-/// The key of the first record that two stores do not have in common, for the copy in the other direction.
+/// The key of the first record in which two stores differ. It verifies a copy out of etcd.
 ///
 /// Errors: a store cannot be read.
 pub fn difference(one: &dyn Store, other: &dyn Store) -> Result<Option<String>, StoreError> {
@@ -181,13 +158,13 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
         return Err(CopyError::Taken { prefix: options.prefix.clone() });
     }
     let current = RangeRequest { key: layout.cluster(), count_only: true, ..RangeRequest::default() };
-    let answer = calls.range(ANSWER, current).await.map_err(|failure| failed(&calls, failure))?;
+    let answer = calls.range(RESPONSE_TIMEOUT, current).await.map_err(|failure| failed(&calls, failure))?;
     let at = revision_of(answer.header.as_ref());
     let mut target = Target { calls: calls.clone(), filler: layout.copying(), at };
     let first = records.first().map_or(newest, |(_, record)| record.mod_revision);
     let reachable = newest.0.saturating_sub(at.0) <= GAP_MAX;
     let (kept, newest) = (reachable && at < first, if reachable { newest } else { at });
-    // Until the end, the prefix belongs to nobody.
+    // This marker keeps every cluster from using the prefix until the copy is complete.
     let unfinished = (layout.cluster(), marker("an unfinished copy", 0));
     let mut begin = Some(put(&unfinished.0, &unfinished.1));
     if kept {
@@ -216,19 +193,19 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
         }
     }
     target.fill(newest).await?;
-    compare(&calls, &layout, &records, kept).await?;
+    verify(&calls, &layout, &records, kept).await?;
     let finish = TxnRequest {
         success: vec![put(&layout.cluster(), &marker(&options.cluster, options.level))],
         ..TxnRequest::default()
     };
     let revision = revision_of(calls.txn(finish).await?.header.as_ref());
     // Watches from before the copy cannot be continued, because deletions were not copied.
-    calls.compact(ANSWER, revision).await?;
+    calls.compact(RESPONSE_TIMEOUT, revision).await?;
     Ok(Copied { records: records.len() as u64, revision, kept })
 }
 
-/// Reads everything back.
-async fn compare(calls: &Calls, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
+/// Reads the copy back and compares it with the source.
+async fn verify(calls: &Calls, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
     let mut expected: Vec<_> = records.iter().collect();
     expected.sort_by(|(one, _), (other, _)| one.cmp(other));
     let mut expected = expected.into_iter();

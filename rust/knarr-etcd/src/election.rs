@@ -10,17 +10,14 @@
 //!                  '------- lease lost ------ lead (term = creation revision)
 //! ```
 //!
-//! A leader that is cut off does not act next to its successor, whatever its clock says: each of its writes compares the
-//! term.
+//! A leader that is cut off does not act next to its successor, whatever its clock says: each of its writes compares
+//! the term.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use knarr_base::rng::mix;
-use knarr_base::{MemberId, Term};
-use knarr_store::{Standing, StoreError};
+use knarr_store::StoreError;
 use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
@@ -28,77 +25,16 @@ use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::lease_client::LeaseClient;
 use crate::api::request_op::Request;
 use crate::api::{Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::client::Failure;
+use crate::client::{Failure, revision_of};
+use crate::group::Group;
 use crate::preflight::marker;
-use crate::read_lease::Sole;
 use crate::shared::Shared;
 
 /// How long a dead master keeps the leadership. etcd checks twice a second for leases that have ended.
 const TTL_SECONDS: i64 = 3;
 const TTL: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs());
-/// Between two renewals.
-const RENEW: Duration = Duration::from_millis(750);
-/// How long the first contact may take.
-const ANSWER: Duration = Duration::from_secs(5);
-
-/// A running master.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Master {
-    pub id: MemberId,
-    pub name: String,
-    pub address: String,
-    pub leads: bool,
-}
-
-/// What a master knows of the others and of itself.
-#[derive(Debug, Default)]
-pub struct Group {
-    /// The leader's name and term.
-    pub leader: Option<(String, Term)>,
-    /// Address and feature level of the running masters, by name.
-    pub masters: BTreeMap<String, (String, u32)>,
-    /// The feature level that all masters have agreed on.
-    pub level: u32,
-    /// This master's lease, 0 if it has none.
-    pub lease: i64,
-    /// This master stops, and must not register again.
-    pub stops: bool,
-    pub sole: Sole,
-    /// Whether etcd responds.
-    pub serves: bool,
-}
-
-/// A master is identified by its name, so that it has the same number after a restart.
-fn id_of(name: &str) -> MemberId {
-    MemberId(name.bytes().fold(0, |hash, byte| mix(hash ^ u64::from(byte))) >> 16)
-}
-
-impl Group {
-    pub fn list(&self) -> Vec<Master> {
-        let leads = |name: &String| self.leader.as_ref().is_some_and(|(leader, _)| leader == name);
-        let master = |(name, (address, _)): (&String, &(String, u32))| Master {
-            id: id_of(name),
-            name: name.clone(),
-            address: address.clone(),
-            leads: leads(name),
-        };
-        self.masters.iter().map(master).collect()
-    }
-
-    pub fn standing(&self, name: &str) -> Standing {
-        let leader = self.leader.as_ref();
-        Standing {
-            member: id_of(name),
-            term: leader.map_or(Term(0), |(_, term)| *term),
-            leader: leader.map(|(leader, _)| id_of(leader)),
-            // The key arrives with the watch, so everything before it is applied.
-            leads: self.serves && self.lease != 0 && leader.is_some_and(|(leader, _)| leader == name),
-            serves: self.serves,
-            alone: false,
-            level: self.level,
-        }
-    }
-}
+const RENEW_INTERVAL: Duration = Duration::from_millis(750);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn put(key: Bytes, value: Bytes, lease: i64) -> RequestOp {
     RequestOp { request: Some(Request::RequestPut(PutRequest { key, value, lease })) }
@@ -110,7 +46,7 @@ impl Shared {
     pub async fn register(&self) -> Result<(), Failure> {
         let key = self.layout.master(&self.options.name);
         let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let before = self.calls.range(ANSWER, request).await?.kvs.into_iter().next();
+        let before = self.calls.range(RESPONSE_TIMEOUT, request).await?.kvs.into_iter().next();
         if let Some(before) = before.filter(|before| before.lease != 0) {
             self.revoke(before.lease).await;
         }
@@ -127,7 +63,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Changes what is known of this master.
+    /// Changes the group's state and publishes the result.
     pub fn stand(&self, change: impl FnOnce(&mut Group)) {
         change(&mut self.group.lock());
         self.show();
@@ -173,6 +109,7 @@ impl Shared {
                 match self.renew(lease).await {
                     Ok(()) => renewed = asked,
                     Err(StoreError::LeaseNotFound { .. }) => {
+                        tracing::warn!("this master's lease in etcd has expired");
                         self.stand(|group| group.lease = 0);
                         continue; // the others should know at once that this master is back
                     }
@@ -180,16 +117,16 @@ impl Shared {
                     Err(_) => {}
                 }
             }
-            self.stand_for_election().await;
+            self.campaign().await;
             tokio::select! {
-                () = sleep(RENEW) => {}
+                () = sleep(RENEW_INTERVAL) => {}
                 () = self.regrouped.notified() => {}
             }
         }
     }
 
     /// Creates the leader's key, unless it exists.
-    async fn stand_for_election(&self) {
+    async fn campaign(&self) {
         let lease = {
             let group = self.group.lock();
             if group.leader.is_some() { 0 } else { group.lease }
@@ -206,9 +143,10 @@ impl Shared {
         };
         let name = Bytes::copy_from_slice(self.options.name.as_bytes());
         let request = TxnRequest { compare: vec![absent], success: vec![put(key, name, lease)], failure: Vec::new() };
+        tracing::debug!("election started");
         // The watch reports who has won.
         if let Ok(answer) = self.calls.txn(request).await {
-            self.wanted(crate::txn::revision_of(answer.header.as_ref()));
+            self.wanted(revision_of(answer.header.as_ref()));
         }
     }
 }

@@ -17,51 +17,39 @@ use crate::api::watch_request::RequestUnion;
 use crate::api::{
     Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
 };
-use crate::client::{Calls, Failure, led};
+use crate::client::{Calls, Failure, led, record, revision_of};
 use crate::layout::Place;
 use crate::pages::Pages;
 use crate::read_lease::Gate;
 use crate::shared::Shared;
-use crate::txn::revision_of;
 
-/// How many revisions before the current one are read as history, so that clients continue their watches after a restart.
-const RECALL_REVISIONS: u64 = 10_000;
-/// How long one read may take, with all members.
-const ANSWER: Duration = Duration::from_secs(20);
-/// After a watch has ended.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Changes usually arrive by themselves. Only if there are none for so long is etcd asked how far the watch is.
-const PATIENCE: Duration = Duration::from_millis(1);
-/// Between two such questions.
-const AGAIN: Duration = Duration::from_millis(25);
-/// A watch that is behind for so long is stuck, and another member is asked.
-const STUCK: Duration = Duration::from_secs(3);
-/// etcd sends up to 1,000 revisions in one message, which takes longer on a slow link. So the time doubles up to this.
-const STUCK_MAX: Duration = Duration::from_secs(96);
-
-/// A record as etcd returns it.
-pub fn record(kv: KeyValue) -> Record {
-    Record {
-        value: kv.value.into(),
-        create_revision: Revision(kv.create_revision.cast_unsigned()),
-        mod_revision: Revision(kv.mod_revision.cast_unsigned()),
-        version: kv.version.cast_unsigned(),
-        lease: kv.lease.cast_unsigned(),
-    }
-}
+/// How many revisions before the current one are read as history, so that clients continue their watches after a
+/// restart.
+const INITIAL_HISTORY_REVISIONS: u64 = 10_000;
+/// How long one read may take, including retries at other members.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause before a watch is reopened.
+const REOPEN_PAUSE: Duration = Duration::from_millis(50);
+/// Changes usually arrive unrequested, so a progress request is sent only after this delay.
+const PROGRESS_REQUEST_DELAY: Duration = Duration::from_millis(1);
+const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(25);
+/// A watch that lags for this long is reopened at another member.
+const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout doubles up to this limit, because one message with 1,000 revisions takes long on a slow link.
+const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
 
 /// Why a watch has ended.
-enum Ended {
+enum WatchEnd {
     /// It can be continued.
-    Again,
+    Resumable,
     /// Changes are missing, for this reason.
     Lost(String),
 }
 
-type Watched = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
+type WatchStream = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 /// Starts a watch from revision `from` on.
-async fn watch(calls: &Calls, (key, range_end): (Bytes, Bytes), from: Revision) -> Result<Watched, Status> {
+async fn watch(calls: &Calls, (key, range_end): (Bytes, Bytes), from: Revision) -> Result<WatchStream, Status> {
     let (requests, outgoing) = mpsc::channel(4);
     let create = WatchCreateRequest {
         key: key.into(),
@@ -77,8 +65,8 @@ async fn watch(calls: &Calls, (key, range_end): (Bytes, Bytes), from: Revision) 
 }
 
 impl Shared {
-    /// The revision up to which etcd's history is compacted; 0 if it is complete. Only a watch says it.
-    async fn compacted(&self) -> Result<Revision, Status> {
+    /// The revision up to which etcd's history is compacted, or 0. etcd reports it only when it cancels a watch.
+    async fn fetch_compact_revision(&self) -> Result<Revision, Status> {
         // The marker of the cluster exists, so there is at least one event if nothing is compacted.
         let (_requests, mut stream) = watch(&self.calls, (self.layout.cluster(), Bytes::new()), Revision(1)).await?;
         while let Some(message) = stream.message().await? {
@@ -92,15 +80,15 @@ impl Shared {
         Ok(Revision(0))
     }
 
-    /// Reads the state at a revision not long ago. The watch then adds the history up to the returned one.
+    /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
     pub async fn load(&self) -> Result<Revision, Failure> {
         let marker = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
-        let answer = self.calls.range(ANSWER, marker).await?;
+        let answer = self.calls.range(RESPONSE_TIMEOUT, marker).await?;
         let now = revision_of(answer.header.as_ref());
         self.set_etcd(answer.header.as_ref().map_or(0, |header| header.cluster_id));
-        let compacted = timeout(ANSWER, self.compacted()).await;
+        let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision()).await;
         let oldest = compacted.map_err(|_| Failure::Unanswered)?.map_err(Failure::Refused)?;
-        let at = Revision(now.0.saturating_sub(RECALL_REVISIONS)).max(oldest).max(Revision(1));
+        let at = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS)).max(oldest).max(Revision(1));
         let (mut from, end) = self.layout.all();
         let revision = at.0.cast_signed();
         let rest = |key: Bytes| RangeRequest { key, range_end: end.clone(), revision, ..RangeRequest::default() };
@@ -109,10 +97,10 @@ impl Shared {
         while answer.more {
             from = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
             // The next page is on its way while this one is added.
-            let (next, ()) = tokio::join!(pages.read(&self.calls, rest(from)), async { self.add(answer.kvs) });
+            let (next, ()) = tokio::join!(pages.read(&self.calls, rest(from)), async { self.load_page(answer.kvs) });
             answer = next?;
         }
-        self.add(answer.kvs);
+        self.load_page(answer.kvs);
         self.machine.loaded(at);
         self.progress.advance(at);
         self.wanted(now);
@@ -123,17 +111,17 @@ impl Shared {
     pub async fn catch_up(&self, revision: Revision) -> Result<(), Failure> {
         let (mut applied, mut since) = (self.progress.applied(), Instant::now());
         while applied < revision && self.is_open() {
-            sleep(PATIENCE).await;
+            sleep(PROGRESS_REQUEST_DELAY).await;
             if self.progress.applied() > applied {
                 (applied, since) = (self.progress.applied(), Instant::now());
-            } else if since.elapsed() > STUCK_MAX {
+            } else if since.elapsed() > STALL_TIMEOUT_MAX {
                 return Err(Failure::Unanswered);
             }
         }
         Ok(())
     }
 
-    fn add(&self, kvs: Vec<KeyValue>) {
+    fn load_page(&self, kvs: Vec<KeyValue>) {
         let mut spaces: [Vec<(Bytes, Record)>; 2] = Default::default();
         for kv in kvs {
             match self.layout.place(&kv.key) {
@@ -148,36 +136,37 @@ impl Shared {
 
     /// Follows etcd until the store is closed, or until it cannot be followed.
     pub async fn feed(self: Arc<Self>) {
-        let mut stuck = STUCK;
+        let mut stuck = STALL_TIMEOUT;
         while self.is_open() {
-            if let Ended::Lost(why) = self.follow(&mut stuck).await {
+            if let WatchEnd::Lost(why) = self.follow(&mut stuck).await {
                 self.lose(&why);
                 return;
             }
-            sleep(PAUSE).await;
+            sleep(REOPEN_PAUSE).await;
         }
     }
 
-    async fn follow(&self, stuck: &mut Duration) -> Ended {
+    async fn follow(&self, stuck: &mut Duration) -> WatchEnd {
         if let Err(why) = self.check_history().await {
-            return Ended::Lost(why);
+            return WatchEnd::Lost(why);
         }
         let member = self.calls.current().0;
-        let opened = timeout(STUCK, watch(&self.calls, self.layout.all(), self.progress.applied().next())).await;
+        let opened =
+            timeout(STALL_TIMEOUT, watch(&self.calls, self.layout.all(), self.progress.applied().next())).await;
         let Ok(Ok((requests, mut stream))) = opened else {
             self.calls.leave(member);
-            return Ended::Again;
+            return WatchEnd::Resumable;
         };
-        // Since when somebody waits for a revision that has not arrived, and when to ask for it.
+        // While an awaited revision is missing: the start of the wait, and the time of the next progress request.
         let mut behind: Option<(Instant, Instant)> = None;
         let mut gate = Gate::default();
         loop {
             if self.progress.is_behind(gate.newest()) {
                 let now = Instant::now();
-                behind = behind.or(Some((now, now + PATIENCE)));
+                behind = behind.or(Some((now, now + PROGRESS_REQUEST_DELAY)));
             } else {
                 behind = None;
-                *stuck = STUCK;
+                *stuck = STALL_TIMEOUT;
             }
             let ask_at = behind.map(|(_, ask_at)| ask_at);
             let message = tokio::select! {
@@ -185,25 +174,25 @@ impl Shared {
                 () = self.asked.notified(), if behind.is_none() => continue,
                 () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {
                     let since = behind.map_or_else(Instant::now, |(since, _)| since);
-                    // The other calls have already left a member that does not respond.
+                    // If other calls have failed over, this member does not respond.
                     if since.elapsed() > *stuck || self.calls.current().0 != member {
-                        *stuck = (*stuck * 2).min(STUCK_MAX);
+                        *stuck = (*stuck * 2).min(STALL_TIMEOUT_MAX);
                         self.calls.leave(member);
-                        return Ended::Again;
+                        return WatchEnd::Resumable;
                     }
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                     let _ = requests.try_send(WatchRequest { request_union: Some(progress) });
-                    behind = Some((since, Instant::now() + AGAIN));
+                    behind = Some((since, Instant::now() + PROGRESS_REQUEST_INTERVAL));
                     continue;
                 }
             };
             match message {
                 Ok(Some(message)) if message.canceled => {
                     if message.compact_revision > 0 {
-                        return Ended::Lost("etcd was compacted while this master could not reach it".into());
+                        return WatchEnd::Lost("etcd was compacted while this master could not reach it".into());
                     }
                     self.calls.leave(member);
-                    return Ended::Again;
+                    return WatchEnd::Resumable;
                 }
                 Ok(Some(message)) => {
                     self.take(message, &mut gate);
@@ -213,7 +202,7 @@ impl Shared {
                 }
                 Ok(None) | Err(_) => {
                     self.calls.leave(member);
-                    return Ended::Again;
+                    return WatchEnd::Resumable;
                 }
             }
         }
@@ -225,17 +214,17 @@ impl Shared {
         let key = last.as_ref().map_or_else(|| self.layout.cluster(), |(key, _)| key.clone());
         let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         // If nobody responds, there is nothing to compare yet.
-        let Ok(answer) = self.calls.range(STUCK, request.clone()).await else { return Ok(()) };
+        let Ok(answer) = self.calls.range(STALL_TIMEOUT, request.clone()).await else { return Ok(()) };
         let restored = || "etcd was restored from a backup, and has lost newer changes".to_owned();
         if revision_of(answer.header.as_ref()) < applied {
             return Err(restored());
         }
-        if answer.header.is_some_and(|header| header.cluster_id != self.etcd()) {
+        if answer.header.is_some_and(|header| header.cluster_id != self.etcd_id()) {
             return Err("another etcd cluster responds at the same address".to_owned());
         }
         let Some((_, revision)) = last else { return Ok(()) };
         let earlier = RangeRequest { revision: revision.0.cast_signed(), ..request };
-        match self.calls.range(STUCK, earlier).await {
+        match self.calls.range(STALL_TIMEOUT, earlier).await {
             Ok(answer) => {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
                 if found == revision.0.cast_signed() { Ok(()) } else { Err(restored()) }
@@ -245,10 +234,10 @@ impl Shared {
         }
     }
 
-    /// Takes the revisions from a message of the watch. It contains whole ones, in order.
+    /// Splits a message of the watch into revisions, and queues them. etcd sends whole revisions, in order.
     fn take(&self, message: WatchResponse, gate: &mut Gate<Vec<Event>>) {
         if message.events.is_empty() {
-            // The answer to the creation says the current revision, but the events up to it follow.
+            // The watch's first response has the current revision, although the events up to it are still to come.
             if !message.created {
                 gate.push(revision_of(message.header.as_ref()), Vec::new(), false);
             }

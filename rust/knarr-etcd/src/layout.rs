@@ -17,7 +17,7 @@
 use bytes::Bytes;
 use knarr_store::KeySpace;
 
-/// Where keys are.
+/// Builds and parses the keys under a prefix.
 #[derive(Clone, Debug)]
 pub struct Layout {
     prefix: String,
@@ -31,7 +31,7 @@ pub enum Place {
     Sole,
     Master(String),
     Cluster,
-    /// Another master has use for it, or nobody.
+    /// A key that this master ignores.
     Other,
 }
 
@@ -43,7 +43,7 @@ fn folder(space: KeySpace) -> &'static str {
 }
 
 /// The smallest key that does not begin with `prefix`, which ends in a slash.
-fn after(prefix: &[u8]) -> Bytes {
+fn prefix_end(prefix: &[u8]) -> Bytes {
     let mut end = prefix.to_vec();
     if let Some(last) = end.last_mut() {
         *last += 1;
@@ -63,65 +63,65 @@ impl Layout {
         Self { prefix: prefix.to_owned() }
     }
 
-    fn at(&self, place: &str, key: &[u8]) -> Bytes {
+    fn join(&self, place: &str, key: &[u8]) -> Bytes {
         [self.prefix.as_bytes(), place.as_bytes(), key].concat().into()
     }
 
     /// Everything under the prefix.
     pub fn all(&self) -> (Bytes, Bytes) {
-        let from = self.at("/", b"");
-        let to = after(&from);
+        let from = self.join("/", b"");
+        let to = prefix_end(&from);
         (from, to)
     }
 
     pub fn cluster(&self) -> Bytes {
-        self.at("/cluster", b"")
+        self.join("/cluster", b"")
     }
 
     /// Written only to create revisions; see `copy.rs`.
     pub fn copying(&self) -> Bytes {
-        self.at("/copy", b"")
+        self.join("/copy", b"")
     }
 
     pub fn leader(&self) -> Bytes {
-        self.at("/leader", b"")
+        self.join("/leader", b"")
     }
 
     pub fn sole(&self) -> Bytes {
-        self.at("/sole", b"")
+        self.join("/sole", b"")
     }
 
     pub fn master(&self, name: &str) -> Bytes {
-        self.at("/masters/", name.as_bytes())
+        self.join("/masters/", name.as_bytes())
     }
 
     pub fn key(&self, space: KeySpace, key: &[u8]) -> Bytes {
-        self.at(folder(space), key)
+        self.join(folder(space), key)
     }
 
     /// A range of a space; an empty `to` means to its end.
     pub fn range(&self, space: KeySpace, from: &[u8], to: &[u8]) -> (Bytes, Bytes) {
-        let end = if to.is_empty() { after(&self.key(space, b"")) } else { self.key(space, to) };
+        let end = if to.is_empty() { prefix_end(&self.key(space, b"")) } else { self.key(space, to) };
         (self.key(space, from), end)
     }
 
-    fn deleted(&self, space: KeySpace, folder: &[u8]) -> Bytes {
-        self.at(&format!("/deleted/{}/", space.number()), folder)
+    fn folder_marker(&self, space: KeySpace, folder: &[u8]) -> Bytes {
+        self.join(&format!("/deleted/{}/", space.number()), folder)
     }
 
     /// The key to write when a key (or, with `ranged`, any number of keys) is deleted.
     pub fn deletion(&self, space: KeySpace, key: &[u8], ranged: bool) -> Bytes {
-        self.deleted(space, if ranged { b"" } else { parent(key) })
+        self.folder_marker(space, if ranged { b"" } else { parent(key) })
     }
 
-    /// What is written when a key of a range is deleted: a range of keys, and a single one. It may also be written for
-    /// other keys, unless the range is exactly one folder.
+    /// The markers that record deletions in a range: a range of markers, and the one for ranged deletions. Unless the
+    /// range is exactly one folder, they also record deletions outside it.
     pub fn deletions(&self, space: KeySpace, from: &[u8], to: &[u8]) -> ((Bytes, Bytes), Bytes) {
-        let single = self.deleted(space, b"");
-        if from.ends_with(b"/") && to == after(from) {
-            return ((self.deleted(space, from), self.deleted(space, to)), single);
+        let single = self.folder_marker(space, b"");
+        if from.ends_with(b"/") && to == prefix_end(from) {
+            return ((self.folder_marker(space, from), self.folder_marker(space, to)), single);
         }
-        ((single.clone(), after(&single)), single)
+        ((single.clone(), prefix_end(&single)), single)
     }
 
     pub fn place(&self, key: &[u8]) -> Place {

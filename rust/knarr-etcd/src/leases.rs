@@ -11,15 +11,15 @@ use crate::api::lease_client::LeaseClient;
 use crate::api::{
     LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, LeaseTimeToLiveRequest,
 };
-use crate::client::Failure;
+use crate::client::{Failure, revision_of};
 use crate::layout::Place;
 use crate::shared::Shared;
 
-/// How long a call about a lease may take, with all members.
-const ANSWER: Duration = Duration::from_secs(3);
+/// How long a lease call may take, including retries at other members.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// etcd's errors do not name the lease.
-fn about(lease: u64, failure: Failure) -> StoreError {
+/// Converts a failure and adds the lease's id, which etcd's errors lack.
+fn lease_error(lease: u64, failure: Failure) -> StoreError {
     match failure.into() {
         StoreError::LeaseNotFound { .. } => StoreError::LeaseNotFound { lease },
         StoreError::LeaseExists { .. } => StoreError::LeaseExists { lease },
@@ -38,14 +38,14 @@ impl Shared {
         }
         let request = LeaseGrantRequest { ttl: seconds, id };
         let call = |channel: Channel| async move { LeaseClient::new(channel).lease_grant(request).await };
-        self.calls.write(call).await.map(|_| ()).map_err(|failure| about(lease, failure))
+        self.calls.write(call).await.map(|_| ()).map_err(|failure| lease_error(lease, failure))
     }
 
     pub async fn lease_revoke(&self, lease: u64) -> Result<(), StoreError> {
         let request = LeaseRevokeRequest { id: lease.cast_signed() };
         let call = |channel: Channel| async move { LeaseClient::new(channel).lease_revoke(request).await };
-        let answer = self.calls.write(call).await.map_err(|failure| about(lease, failure))?;
-        let revision = crate::txn::revision_of(answer.get_ref().header.as_ref());
+        let answer = self.calls.write(call).await.map_err(|failure| lease_error(lease, failure))?;
+        let revision = revision_of(answer.get_ref().header.as_ref());
         self.wanted(revision);
         if self.progress.reach(revision).await { Ok(()) } else { Err(StoreError::Closed) }
     }
@@ -60,7 +60,7 @@ impl Shared {
             let once = tokio_stream::once(request);
             LeaseClient::new(channel).lease_keep_alive(once).await?.into_inner().message().await
         };
-        let answer = self.calls.read(ANSWER, call).await.map_err(|failure| about(lease, failure))?;
+        let answer = self.calls.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?;
         match answer {
             Some(answer) if answer.ttl > 0 => Ok(answer),
             _ => Err(StoreError::LeaseNotFound { lease }),
@@ -71,7 +71,8 @@ impl Shared {
     pub async fn lease(&self, lease: u64) -> Result<(Lease, u64), StoreError> {
         let request = LeaseTimeToLiveRequest { id: lease.cast_signed(), keys: true };
         let call = |channel: Channel| async move { LeaseClient::new(channel).lease_time_to_live(request).await };
-        let answer = self.calls.read(ANSWER, call).await.map_err(|failure| about(lease, failure))?.into_inner();
+        let answer =
+            self.calls.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?.into_inner();
         if answer.ttl < 0 {
             return Err(StoreError::LeaseNotFound { lease });
         }

@@ -8,8 +8,9 @@
 //! ```
 //!
 //! Knows: the etcd v3 API, its errors and limits. Does not know: what the keys and values mean. Start reading at
-//! [`EtcdStore`]. `layout.rs` shows the keys in etcd, `feed.rs` how the state in memory is kept up to date, `txn.rs` how
-//! a transaction is translated, `election.rs` how the masters agree on a leader, and `read_lease.rs` when a read need not ask etcd.
+//! [`EtcdStore`]. `layout.rs` shows the keys in etcd, `feed.rs` how the state in memory is kept up to date, `txn.rs`
+//! how a transaction is translated, `election.rs` how the masters agree on a leader, and `read_lease.rs` when a read
+//! need not ask etcd.
 
 /// Generated from proto/etcd.proto, for the crates `prost` and `tonic_prost`.
 #[allow(clippy::all, missing_docs, rust_2018_idioms)]
@@ -20,7 +21,9 @@ mod client;
 mod connect;
 mod copy;
 mod election;
+mod error;
 mod feed;
+mod group;
 mod key_locks;
 mod layout;
 mod leases;
@@ -35,8 +38,10 @@ mod store;
 mod tls;
 mod txn;
 
-pub use connect::{ConnectError, Options, TlsFiles};
+pub use connect::Options;
 pub use copy::{Copied, CopyError, copy, difference};
-pub use election::Master;
+pub use error::ConnectError;
+pub use group::Master;
 pub use members::Member;
 pub use store::{EtcdStore, Stats};
+pub use tls::TlsFiles;

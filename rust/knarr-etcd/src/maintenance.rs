@@ -1,4 +1,4 @@
-//! What is done every second: check whether etcd responds, and drop old history here and in etcd.
+//! Periodic maintenance: checks whether etcd responds, and drops old history here and in etcd.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use knarr_base::{Revision, limits};
 use knarr_store::{KeySpace, StoreError};
 use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
 
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
@@ -16,9 +17,9 @@ use crate::client::Failure;
 use crate::preflight::marker;
 use crate::shared::Shared;
 
-const CHECK: Duration = Duration::from_secs(1);
-/// How long a compaction may take, with all members.
-const COMPACT: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a compaction may take, including retries at other members.
+const COMPACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Shared {
     /// Runs until the store is closed.
@@ -27,12 +28,14 @@ impl Shared {
         let mut samples: VecDeque<(Instant, Revision)> = VecDeque::new();
         let mut compacted = Instant::now();
         let mut maintained = Instant::now();
+        let mut logged_member = Some(self.calls.current().0);
         while self.is_open() {
             let settled = self.progress.applied();
-            sleep(CHECK).await;
+            sleep(CHECK_INTERVAL).await;
             let serves = self.barrier().await.is_ok() && self.is_open();
             self.group.lock().serves = serves;
             self.show();
+            self.log_connection(&mut logged_member, serves);
             if self.is_history_full() {
                 let shared = Arc::clone(&self);
                 let _ = tokio::task::spawn_blocking(move || shared.shrink_history(settled)).await;
@@ -42,7 +45,7 @@ impl Shared {
             }
             maintained = Instant::now();
             let settled = samples.back().map_or(Revision(0), |(_, revision)| *revision);
-            let due = self.due(&mut samples);
+            let due = self.expired_revision(&mut samples);
             if let Some(revision) = due {
                 KeySpace::ALL.into_iter().for_each(|space| self.machine.compact(space, revision));
             }
@@ -56,15 +59,24 @@ impl Shared {
             // Like kube-apiserver, the leader keeps etcd's database small, whoever else uses it.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
                 // If etcd does not respond, the next compaction makes up for this one.
-                if let Err(Failure::Refused(status)) = self.calls.compact(COMPACT, revision).await {
-                    eprintln!(
-                        "knarr: store: etcd rejected a compaction, so its database keeps growing: {}; give knarr's \
-                         user the role root, or start etcd with --auto-compaction-retention",
-                        status.message()
-                    );
+                if let Err(Failure::Refused(status)) = self.calls.compact(COMPACT_TIMEOUT, revision).await {
+                    let hint = "give knarr's user the role root, or start etcd with --auto-compaction-retention";
+                    warn!(error = status.message(), hint, "etcd rejected a compaction, so its database keeps growing");
                 }
                 compacted = Instant::now();
             }
+        }
+    }
+
+    /// Logs the start and end of an outage, and a failover. `logged` is the member in use, or None during an outage.
+    fn log_connection(&self, logged: &mut Option<usize>, serves: bool) {
+        let member = self.calls.current().0;
+        let address = &self.calls.members()[member].0;
+        match std::mem::replace(logged, serves.then_some(member)) {
+            Some(_) if !serves && self.is_open() => warn!(address, "cannot read from etcd"),
+            Some(before) if serves && before != member => info!(address, "switched to another member of etcd"),
+            None if serves => info!(address, "etcd responds again"),
+            _ => {}
         }
     }
 
@@ -88,7 +100,7 @@ impl Shared {
     }
 
     /// The revision up to which history is old enough to be dropped.
-    fn due(&self, samples: &mut VecDeque<(Instant, Revision)>) -> Option<Revision> {
+    fn expired_revision(&self, samples: &mut VecDeque<(Instant, Revision)>) -> Option<Revision> {
         let current = self.progress.applied();
         if samples.back().is_none_or(|(_, last)| *last != current) {
             samples.push_back((Instant::now(), current));
@@ -105,7 +117,7 @@ impl Shared {
     pub async fn compact(&self, space: KeySpace, revision: Revision) -> Result<(), StoreError> {
         let revision = revision.min(self.machine.revision(space));
         self.machine.compact(space, revision);
-        self.calls.compact(COMPACT, revision).await.map_err(StoreError::from)
+        self.calls.compact(COMPACT_TIMEOUT, revision).await.map_err(StoreError::from)
     }
 
     /// Raises the feature level once every running master supports a higher one.

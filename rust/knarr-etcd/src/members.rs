@@ -1,4 +1,4 @@
-//! The members of etcd, for the user.
+//! The health of etcd's members, for status reports.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::api::maintenance_client::MaintenanceClient;
 use crate::client::{Calls, is_denied, led};
 
 /// A member that needs longer is reported as not responding.
-const ANSWER: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member of etcd at one of the given addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Member {
     pub healthy: bool,
     /// Whether it leads etcd's Raft group.
     pub leads: bool,
-    /// Empty if it does not respond, or tells only the role `root`.
+    /// Empty if the member does not respond, or reveals its version only to the role `root`.
     pub version: String,
     /// The size of its database.
     pub bytes: u64,
@@ -31,8 +31,11 @@ pub struct Member {
 
 /// Asks all members at once.
 pub async fn list(calls: &Calls) -> Vec<Member> {
-    let asked: Vec<_> =
-        calls.members().iter().map(|(address, channel)| tokio::spawn(ask(address.clone(), channel.clone()))).collect();
+    let asked: Vec<_> = calls
+        .members()
+        .iter()
+        .map(|(address, channel)| tokio::spawn(fetch_status(address.clone(), channel.clone())))
+        .collect();
     let mut members = Vec::with_capacity(asked.len());
     for answer in asked {
         members.extend(answer.await);
@@ -40,9 +43,9 @@ pub async fn list(calls: &Calls) -> Vec<Member> {
     members
 }
 
-async fn ask(address: String, channel: Channel) -> Member {
+async fn fetch_status(address: String, channel: Channel) -> Member {
     let mut client = MaintenanceClient::new(channel);
-    match timeout(ANSWER, client.status(StatusRequest {})).await {
+    match timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await {
         Ok(Ok(status)) => {
             let status = status.into_inner();
             let own = status.header.map_or(0, |header| header.member_id);
@@ -58,7 +61,7 @@ async fn ask(address: String, channel: Channel) -> Member {
         }
         Ok(Err(status)) if is_denied(&status) => {
             // A member checks that it has a leader before it checks the user.
-            let again = timeout(ANSWER, client.status(led(StatusRequest {}))).await;
+            let again = timeout(RESPONSE_TIMEOUT, client.status(led(StatusRequest {}))).await;
             let healthy = matches!(again, Ok(Err(status)) if is_denied(&status));
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();
             Member { address, healthy, problem, ..Member::default() }

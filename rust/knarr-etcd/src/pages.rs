@@ -12,7 +12,7 @@ use crate::client::{Calls, Failure, kv, led};
 
 /// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
 const KEYS_MAX: i64 = 5_000;
-/// The time for a page at first, and after several have failed.
+/// The timeout of a page starts at the minimum, and doubles after each failure.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
@@ -37,7 +37,7 @@ impl Pages {
             };
             match calls.read_within(self.timeout, self.timeout, call).await {
                 Ok(page) => {
-                    self.arrived(started.elapsed());
+                    self.grow_if_fast(started.elapsed());
                     return Ok(page);
                 }
                 Err(Failure::Unanswered) if limit > 1 => self.shrink(),
@@ -53,7 +53,7 @@ impl Pages {
         self.timeout = (self.timeout * 2).min(TIMEOUT_MAX);
     }
 
-    fn arrived(&mut self, took: Duration) {
+    fn grow_if_fast(&mut self, took: Duration) {
         if took < self.timeout / 4 {
             self.keys = (self.keys * 2).min(KEYS_MAX);
         }

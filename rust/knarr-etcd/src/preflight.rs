@@ -1,4 +1,4 @@
-//! The first contact with an etcd: whether it can be used, and whose data is under the prefix.
+//! The checks before an etcd is used: whether it responds, its version, and whose data is under the prefix.
 
 use std::time::Duration;
 
@@ -12,35 +12,35 @@ use crate::api::maintenance_client::MaintenanceClient;
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
 use crate::client::{Calls, Failure, is_denied};
-use crate::connect::{ConnectError, Options, innermost};
+use crate::connect::Options;
+use crate::error::{ConnectError, innermost};
 use crate::layout::Layout;
 
-/// How long a member may take to say its version.
-const ANSWER: Duration = Duration::from_secs(4);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// From this version on, a watch reports its progress correctly (etcd #15220, #17507).
-const OLDEST: (u32, u32, u32) = (3, 5, 13);
-/// What Kubernetes keeps under its own prefix.
-const KUBERNETES: [&str; 3] = ["/namespaces/", "/ranges/", "/apiregistration.k8s.io/"];
+const VERSION_MIN: (u32, u32, u32) = (3, 5, 13);
+/// Directories by which the data of a Kubernetes cluster is recognized.
+const KUBERNETES_DIRECTORIES: [&str; 3] = ["/namespaces/", "/ranges/", "/apiregistration.k8s.io/"];
 
 /// The marker of a cluster: its id and feature level.
 pub fn marker(cluster: &str, level: u32) -> Bytes {
     format!("{cluster} {level}").into()
 }
 
-/// Reads a marker; a damaged one belongs to nobody.
+/// Parses a marker. A damaged one matches no cluster.
 pub fn read_marker(value: &[u8]) -> (String, u32) {
     let text = String::from_utf8_lossy(value);
     let (cluster, level) = text.rsplit_once(' ').unwrap_or((&text, "0"));
     (cluster.to_owned(), level.parse().unwrap_or(0))
 }
 
-fn version(text: &str) -> (u32, u32, u32) {
+fn parse_version(text: &str) -> (u32, u32, u32) {
     let mut parts = text.split(['.', '-', '+']).map(|part| part.parse().unwrap_or(0));
     let mut part = || parts.next().unwrap_or(0);
     (part(), part(), part())
 }
 
-fn refused(address: &str, status: &Status) -> ConnectError {
+fn status_to_error(address: &str, status: &Status) -> ConnectError {
     let address = address.to_owned();
     let cause = innermost(status);
     if let Some(TlsError::InvalidCertificate(why)) = tls_error(status) {
@@ -71,22 +71,24 @@ fn tls_error(status: &Status) -> Option<&TlsError> {
     None
 }
 
-/// Checks that a member responds, and that all that do are new enough. Errors: those of the first member.
-async fn greet(calls: &Calls) -> Result<(), ConnectError> {
+/// Checks that at least one member responds, and that no responding member is too old. If none responds, it returns the
+/// first member's error.
+async fn check_members(calls: &Calls) -> Result<(), ConnectError> {
     let mut first = None;
     let mut answered = false;
     for (at, (address, channel)) in calls.members().iter().enumerate() {
         let mut client = MaintenanceClient::new(channel.clone());
-        let status = match timeout(ANSWER, client.status(StatusRequest {})).await {
+        let status = match timeout(RESPONSE_TIMEOUT, client.status(StatusRequest {})).await {
             Ok(Ok(status)) => status.into_inner(),
-            // Only releases from 3.5.28 on reserve this call for the role `root` (etcd #21663), and they are new enough.
+            // Only releases from 3.5.28 on reserve this call for the role `root` (etcd #21663), and they are new
+            // enough.
             Ok(Err(status)) if is_denied(&status) => {
                 answered = true;
                 continue;
             }
             failed => {
                 let error = match failed {
-                    Ok(Err(status)) => refused(address, &status),
+                    Ok(Err(status)) => status_to_error(address, &status),
                     _ => ConnectError::Unanswered { address: address.clone(), why: "it does not respond".into() },
                 };
                 first.get_or_insert(error);
@@ -94,7 +96,7 @@ async fn greet(calls: &Calls) -> Result<(), ConnectError> {
                 continue;
             }
         };
-        if version(&status.version) < OLDEST {
+        if parse_version(&status.version) < VERSION_MIN {
             return Err(ConnectError::TooOld { address: address.clone(), version: status.version });
         }
         answered = true;
@@ -108,11 +110,11 @@ async fn greet(calls: &Calls) -> Result<(), ConnectError> {
 /// Checks etcd and the keys under the prefix, without writing anything. An empty `cluster` is one that does not exist
 /// yet. Returns whether the prefix is already this cluster's.
 pub async fn inspect(calls: &Calls, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
-    greet(calls).await?;
+    check_members(calls).await?;
     let prefix = || options.prefix.clone();
     let read = async |key: Bytes, range_end: Bytes| {
         let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-        let answer = calls.range(ANSWER, request).await.map_err(|failure| failed(calls, failure))?;
+        let answer = calls.range(RESPONSE_TIMEOUT, request).await.map_err(|failure| failed(calls, failure))?;
         Ok::<_, ConnectError>(answer.kvs.into_iter().next())
     };
     if let Some(found) = read(layout.cluster(), Bytes::new()).await? {
@@ -125,7 +127,7 @@ pub async fn inspect(calls: &Calls, layout: &Layout, options: &Options) -> Resul
         }
         return Ok(true);
     }
-    for folder in KUBERNETES {
+    for folder in KUBERNETES_DIRECTORIES {
         let from = Bytes::from(format!("{}{folder}", options.prefix));
         let to = Bytes::from(format!("{}{}0", options.prefix, folder.trim_end_matches('/')));
         if read(from, to).await?.is_some() {
@@ -182,9 +184,13 @@ mod tests {
 
     #[test]
     fn versions_are_compared_by_number() {
-        assert!(version("3.5.9") < OLDEST);
-        assert!(version("3.5.13") >= OLDEST && version("3.6.0-rc.1") >= OLDEST && version("3.10.1") >= OLDEST);
-        assert!(version("3.4.31") < OLDEST);
+        assert!(parse_version("3.5.9") < VERSION_MIN);
+        assert!(
+            parse_version("3.5.13") >= VERSION_MIN
+                && parse_version("3.6.0-rc.1") >= VERSION_MIN
+                && parse_version("3.10.1") >= VERSION_MIN
+        );
+        assert!(parse_version("3.4.31") < VERSION_MIN);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! How far the state in memory is, and who waits for a later revision.
+//! Tracks the revision that is applied in memory, and the callers that wait for later ones.
 
 use std::collections::BTreeMap;
 
@@ -11,13 +11,12 @@ struct State {
     applied: Revision,
     /// The newest revision that etcd is known to have.
     wanted: Revision,
-    /// By revision, and a number that makes each one unique.
+    /// The waiters, by revision and sequence number.
     waiting: BTreeMap<(Revision, u64), oneshot::Sender<()>>,
     waits: u64,
     closed: bool,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Progress {
     state: Mutex<State>,
@@ -28,7 +27,7 @@ impl Progress {
         self.state.lock().applied
     }
 
-    /// Everything up to `revision` is applied.
+    /// Marks everything up to `revision` as applied, and wakes its waiters.
     pub fn advance(&self, revision: Revision) {
         let reached = {
             let mut state = self.state.lock();
@@ -57,14 +56,14 @@ impl Progress {
         answer.await.is_ok()
     }
 
-    /// etcd has `revision`. Returns whether it is still missing here.
+    /// Records that etcd has `revision`. Returns whether the state in memory lags behind etcd.
     pub fn want(&self, revision: Revision) -> bool {
         let mut state = self.state.lock();
         state.wanted = state.wanted.max(revision);
         state.wanted > state.applied
     }
 
-    /// Whether etcd has a revision that has not arrived here. `arrived`: what waits to be applied.
+    /// Whether etcd has a revision that has not arrived here. `arrived` is the newest one that is queued.
     pub fn is_behind(&self, arrived: Revision) -> bool {
         let state = self.state.lock();
         state.wanted > state.applied.max(arrived)

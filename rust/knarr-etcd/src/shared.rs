@@ -10,21 +10,20 @@ use knarr_store::{KeySpace, Machine, Record, Standing, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::timeout;
+use tracing::info;
 
 use crate::api::RangeRequest;
-use crate::client::Calls;
+use crate::client::{Calls, revision_of};
 use crate::connect::Options;
-use crate::election::Group;
+use crate::group::Group;
 use crate::key_locks::Turns;
 use crate::layout::{Layout, Place};
 use crate::preflight::read_marker;
 use crate::progress::Progress;
-use crate::txn::revision_of;
 
 /// How long a read waits for etcd. After 4 s, the server would give up.
-const BARRIER: Duration = Duration::from_secs(3);
+const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// What calls and background tasks share.
 pub(crate) struct Shared {
     pub options: Options,
     pub layout: Layout,
@@ -44,8 +43,10 @@ pub(crate) struct Shared {
     /// Until when reads need not ask etcd, in nanoseconds of the clock.
     reads_until: AtomicU64,
     open: AtomicBool,
+    /// Whether the watch has replayed the history from before the start, which is not logged.
+    pub caught_up: AtomicBool,
     /// The id of the etcd cluster.
-    etcd: AtomicU64,
+    etcd_id: AtomicU64,
     /// The key in etcd and the revision of the last put, to recognize a restored etcd.
     last: Mutex<Option<(Bytes, Revision)>>,
     reads: Mutex<Reads>,
@@ -56,6 +57,20 @@ pub(crate) struct Shared {
 struct Reads {
     running: bool,
     waiting: Vec<oneshot::Sender<Result<Revision, StoreError>>>,
+}
+
+fn log_change(key: &Place, record: Option<&Record>) {
+    match (key, record) {
+        (Place::Leader, Some(record)) => {
+            info!(node = %String::from_utf8_lossy(&record.value), term = record.create_revision.0, "leader elected");
+        }
+        (Place::Leader, None) => info!("leader lost"),
+        (Place::Master(name), Some(record)) => {
+            info!(node = name, address = read_marker(&record.value).0, "master joined")
+        }
+        (Place::Master(name), None) => info!(node = name, "master left"),
+        _ => {}
+    }
 }
 
 impl Shared {
@@ -76,7 +91,8 @@ impl Shared {
             questions: AtomicU64::new(0),
             history_bytes_max: AtomicUsize::new(options.history_bytes_max),
             open: AtomicBool::new(true),
-            etcd: AtomicU64::new(0),
+            caught_up: AtomicBool::new(false),
+            etcd_id: AtomicU64::new(0),
             last: Mutex::default(),
             reads: Mutex::default(),
             options,
@@ -87,12 +103,12 @@ impl Shared {
         self.open.load(Ordering::SeqCst)
     }
 
-    pub fn etcd(&self) -> u64 {
-        self.etcd.load(Ordering::Relaxed)
+    pub fn etcd_id(&self) -> u64 {
+        self.etcd_id.load(Ordering::Relaxed)
     }
 
     pub fn set_etcd(&self, id: u64) {
-        self.etcd.store(id, Ordering::Relaxed);
+        self.etcd_id.store(id, Ordering::Relaxed);
     }
 
     pub fn last_change(&self) -> Option<(Bytes, Revision)> {
@@ -103,17 +119,20 @@ impl Shared {
         *self.last.lock() = Some((Bytes::copy_from_slice(key), revision));
     }
 
-    /// etcd has `revision`, and somebody will wait for it.
+    /// Makes the watch catch up to `revision`, which etcd has and a caller will wait for.
     pub fn wanted(&self, revision: Revision) {
         if self.progress.want(revision) {
             self.asked.notify_one();
         }
     }
 
-    /// Notes a change of a key that is not an object.
-    pub fn note(&self, place: Place, record: Option<Record>) {
+    /// Records a change of a key that is not an object.
+    pub fn note(&self, key: Place, record: Option<Record>) {
+        if self.caught_up.load(Ordering::SeqCst) {
+            log_change(&key, record.as_ref());
+        }
         let mut group = self.group.lock();
-        match (place, record) {
+        match (key, record) {
             (Place::Leader, record) => {
                 group.leader = record.map(|record| {
                     let name = String::from_utf8_lossy(&record.value).into_owned();
@@ -166,7 +185,7 @@ impl Shared {
         self.group.lock().leader.as_ref().map_or(Term(0), |(_, term)| *term)
     }
 
-    /// The state in memory cannot be continued.
+    /// Closes the store and notifies its owner, because the state in memory can no longer follow etcd.
     pub fn lose(&self, why: &str) {
         self.close();
         (self.options.lost)(why);
@@ -209,7 +228,7 @@ impl Shared {
             };
             let request = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
             self.questions.fetch_add(1, Ordering::Relaxed);
-            let revision = match self.calls.range(BARRIER, request).await {
+            let revision = match self.calls.range(BARRIER_TIMEOUT, request).await {
                 Ok(answer) => revision_of(answer.header.as_ref()),
                 Err(failure) => {
                     let error = StoreError::from(failure);
@@ -220,7 +239,7 @@ impl Shared {
             self.wanted(revision);
             let shared = Arc::clone(&self);
             let answer = async move {
-                let reached = timeout(BARRIER, shared.progress.reach(revision)).await;
+                let reached = timeout(BARRIER_TIMEOUT, shared.progress.reach(revision)).await;
                 let result = match reached {
                     Ok(true) => Ok(shared.machine.revision(KeySpace::Cluster)),
                     Ok(false) => Err(StoreError::Closed),

@@ -5,17 +5,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use knarr_base::{BoxFuture, Revision};
-use knarr_store::{
-    Change, KeySpace, Lease, Machine, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Usage, Visit,
-};
+use knarr_store::{KeySpace, Lease, Machine, Standing, Store, StoreError, Txn, TxnOutcome, Usage};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
 use crate::client::Calls;
-use crate::connect::{ConnectError, Options};
-use crate::election::Master;
+use crate::connect::Options;
+use crate::error::ConnectError;
+use crate::group::Master;
 use crate::layout::Layout;
 use crate::members::{self, Member};
 use crate::preflight::{claim, failed, inspect};
@@ -23,12 +22,12 @@ use crate::shared::Shared;
 use crate::txn::transact;
 
 /// How long closing waits for etcd to release the leadership.
-const RESIGN: Duration = Duration::from_secs(1);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long opening waits for a leader. A dead one keeps the leadership for some seconds.
-const ELECTION: Duration = Duration::from_secs(5);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Figures.
+/// Metrics of a running store.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stats {
     /// Transactions since the start.
@@ -97,10 +96,10 @@ impl EtcdStore {
             tokio::spawn(shared.clone().lead());
             tokio::spawn(shared.clone().maintain());
             shared.catch_up(current).await.map_err(|failure| failed(&shared.calls, failure))?;
-            // A dead master that was the only one keeps the others waiting for as long as the leadership.
+            // If the only master has died, reads are blocked until its lease expires.
             let begin = Instant::now();
             while let Err(error) = shared.barrier().await {
-                if error != StoreError::NoLeader || begin.elapsed() > ELECTION {
+                if error != StoreError::NoLeader || begin.elapsed() > ELECTION_TIMEOUT {
                     let address = options.members.join(",");
                     return Err(ConnectError::Unanswered { address, why: error.to_string() });
                 }
@@ -108,7 +107,10 @@ impl EtcdStore {
             // A single master leads when this returns, because its server creates the first objects then.
             let led =
                 async { shared.standing.subscribe().wait_for(|standing| standing.leader.is_some()).await.is_ok() };
-            let _ = timeout(ELECTION, led).await;
+            let _ = timeout(ELECTION_TIMEOUT, led).await;
+            shared.caught_up.store(true, Ordering::SeqCst);
+            let (leader, term) = shared.group.lock().leader.clone().unwrap_or_default();
+            tracing::info!(prefix = options.prefix, leader, %term, "connected to etcd");
             Ok::<_, ConnectError>(shared)
         })?;
         Ok(Arc::new(Self { shared, handle: worker.handle.clone(), worker: Mutex::new(Some(worker)) }))
@@ -124,11 +126,10 @@ impl EtcdStore {
             shared.resign().await;
             let _ = done.send(());
         });
-        let _ = resigned.recv_timeout(RESIGN); // otherwise the lease ends by itself
+        let _ = resigned.recv_timeout(RESIGN_TIMEOUT); // otherwise the lease ends by itself
         self.shared.close();
     }
 
-    /// Figures.
     #[must_use]
     pub fn stats(&self) -> Stats {
         Stats {
@@ -141,12 +142,6 @@ impl EtcdStore {
     /// Sets the bytes of superseded versions in memory beyond which history is compacted early.
     pub fn set_history_bytes_max(&self, bytes: usize) {
         self.shared.history_bytes_max.store(bytes, Ordering::Relaxed);
-    }
-
-    /// The state in memory.
-    #[must_use]
-    pub fn machine(&self) -> &Machine {
-        &self.shared.machine
     }
 
     /// The id of the cluster.
@@ -188,42 +183,8 @@ impl Drop for EtcdStore {
 }
 
 impl Store for EtcdStore {
-    fn revision(&self, space: KeySpace) -> Revision {
-        self.shared.machine.revision(space)
-    }
-
-    fn compacted(&self, space: KeySpace) -> Revision {
-        self.shared.machine.compacted(space)
-    }
-
-    fn usage(&self, space: KeySpace) -> Usage {
-        self.shared.machine.usage(space)
-    }
-
-    fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
-        self.shared.machine.get(space, key, at)
-    }
-
-    fn range(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        limit: usize,
-    ) -> Result<(Page, Revision), StoreError> {
-        self.shared.machine.range(space, from, to, at, limit)
-    }
-
-    fn visit(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        visit: &mut Visit<'_>,
-    ) -> Result<Revision, StoreError> {
-        self.shared.machine.visit(space, from, to, at, visit)
+    fn machine(&self) -> &Machine {
+        &self.shared.machine
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
@@ -253,19 +214,6 @@ impl Store for EtcdStore {
                 Err(_) => std::future::pending().await,
             }
         })
-    }
-
-    fn subscribe(&self, sink: Arc<dyn Sink>) {
-        self.shared.machine.subscribe(sink);
-    }
-
-    fn history_of(
-        &self,
-        space: KeySpace,
-        revisions: (Revision, Revision),
-        prefix: &[u8],
-    ) -> Result<Vec<Change>, StoreError> {
-        self.shared.machine.history_of(space, revisions, prefix)
     }
 
     fn can_go_back(&self) -> bool {

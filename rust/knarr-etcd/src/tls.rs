@@ -1,7 +1,7 @@
 //! Opens TLS connections to etcd. tonic's own connector cannot present a certificate of X.509 version 1.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -19,7 +19,14 @@ use tokio_rustls::client::TlsStream;
 use tonic::codegen::Service;
 use tonic::transport::Uri;
 
-use crate::connect::{ConnectError, TlsFiles};
+use crate::error::ConnectError;
+
+/// PEM files: the CA of etcd's certificates, and this client's certificate with its key, if etcd asks for one.
+#[derive(Clone, Debug)]
+pub struct TlsFiles {
+    pub ca: PathBuf,
+    pub client: Option<(PathBuf, PathBuf)>,
+}
 
 #[derive(Clone)]
 pub struct Connector(TlsConnector);
@@ -27,7 +34,7 @@ pub struct Connector(TlsConnector);
 impl Connector {
     /// Errors: a file is unreadable or malformed, or the key does not match the certificate.
     pub fn load(files: &TlsFiles) -> Result<Self, ConnectError> {
-        let verifier = ServerVerifier::trusting(certificates(&files.ca)?).map_err(unusable(&files.ca))?;
+        let verifier = ServerVerifier::trusting(read_certificates(&files.ca)?).map_err(file_error(&files.ca))?;
         let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
@@ -36,9 +43,9 @@ impl Connector {
         let mut config = match &files.client {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
-                let chain = certificates(certificate)?;
-                let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(unusable(key))?;
-                let certified = certified_key(chain, private).map_err(unusable(certificate))?;
+                let chain = read_certificates(certificate)?;
+                let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(file_error(key))?;
+                let certified = certified_key(chain, private).map_err(file_error(certificate))?;
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))
             }
         };
@@ -70,14 +77,14 @@ impl Service<Uri> for Connector {
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
-    CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>().map_err(unusable(path))
+fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
+    CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<_, _>>().map_err(file_error(path))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, ConnectError> {
-    std::fs::read(path).map_err(unusable(path))
+    std::fs::read(path).map_err(file_error(path))
 }
 
-fn unusable<E: ToString>(path: &Path) -> impl Fn(E) -> ConnectError {
+fn file_error<E: ToString>(path: &Path) -> impl Fn(E) -> ConnectError {
     move |error| ConnectError::File { path: path.to_owned(), why: error.to_string() }
 }

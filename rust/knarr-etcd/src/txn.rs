@@ -1,10 +1,10 @@
 //! Transactions: their translation for etcd, and their results.
 //!
-//! Most transactions become one of etcd with the same comparisons. Whether they held is decided by etcd; the results are
-//! read from the state in memory once that has reached the revision of the answer.
+//! Most transactions map to one etcd transaction with the same comparisons. etcd evaluates them, and the results are
+//! read from memory once it has reached the response's revision.
 //!
 //! etcd cannot add to a counter. For that, the new value is computed from the state in memory, and the transaction
-//! compares the revisions of everything that was read ([`Plan::pinned`]). If something has changed meanwhile, it is
+//! compares the revisions of everything that was read ([`Plan::optimistic`]). If something has changed meanwhile, it is
 //! computed again.
 
 use std::collections::BTreeSet;
@@ -22,28 +22,27 @@ use crate::api::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::response_op::Response;
 use crate::api::{self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
-use crate::client::Failure;
-use crate::feed::record;
+use crate::client::{Failure, record, revision_of};
 use crate::layout::{Layout, Place};
 use crate::shared::Shared;
 
 /// etcd's default for --max-txn-ops.
 pub const OPS_MAX: usize = 128;
-/// How long a transaction is computed again because something has changed.
-const CONFLICTS: Duration = Duration::from_secs(4);
+/// How long a transaction is retried after conflicts.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long the watch may need for a revision that etcd has already committed.
-const REACH: Duration = Duration::from_secs(8);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Executes a transaction. It is applied here when this returns.
 pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, StoreError> {
     check_txn(&txn)?;
-    let counters: Vec<&Bytes> = txn.then.iter().chain(&txn.otherwise).filter_map(counter).collect();
-    // Additions to one counter take turns here, because all but one would have to be repeated.
-    let _turns = shared.counters.of(&counters).await;
+    let counters: Vec<&Bytes> = txn.then.iter().chain(&txn.otherwise).filter_map(counter_key).collect();
+    // Additions to one counter are serialized, because all but one of concurrent ones would conflict.
+    let _guards = shared.counters.of(&counters).await;
     let plain = counters.is_empty()
         && !txn.otherwise.iter().any(writes)
         && !txn.compare.iter().any(|compare| matches!(compare, Compare::Room { .. }));
-    let end = Instant::now() + CONFLICTS;
+    let end = Instant::now() + RETRY_TIMEOUT;
     loop {
         let plan = if plain {
             Plan::plain(&shared.layout, &txn)
@@ -54,22 +53,22 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
         if ops > OPS_MAX {
             return Err(StoreError::TooManyOps { ops, ops_max: OPS_MAX });
         }
-        let answer = shared.calls.txn(plan.request).await.map_err(|failure| refused(failure, &txn))?;
+        let answer = shared.calls.txn(plan.request).await.map_err(|failure| txn_error(failure, &txn))?;
         let revision = revision_of(answer.header.as_ref());
         if !answer.succeeded || !plan.writes {
             // The revision may be that of keys that the watch does not report.
             shared.wanted(revision);
         }
-        reach(shared, revision).await?;
+        wait_until_applied(shared, revision).await?;
         if answer.succeeded {
             let ops = if plan.succeeds { &txn.then } else { &txn.otherwise };
-            let results = results(shared, txn.space, revision, ops, answer.responses)?;
+            let results = collect_results(shared, txn.space, revision, ops, answer.responses)?;
             return Ok(TxnOutcome { revision, succeeded: plan.succeeds, results });
         }
-        if let Some(term) = superseded(shared, &txn) {
+        if let Some(term) = superseding_term(shared, &txn) {
             return Err(StoreError::Superseded { term });
         }
-        // A plan that was made in the same revision did not fail because of a counter.
+        // If nothing has changed since the plan was made, the caller's own conditions failed.
         if plain || plan.at == revision {
             let results = shared.machine.read(txn.space, &txn.otherwise, revision)?;
             return Ok(TxnOutcome { revision, succeeded: false, results });
@@ -81,15 +80,15 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
 }
 
 /// Waits until the state in memory includes `revision`, which etcd has committed.
-async fn reach(shared: &Shared, revision: Revision) -> Result<(), StoreError> {
-    match timeout(REACH, shared.progress.reach(revision)).await {
+async fn wait_until_applied(shared: &Shared, revision: Revision) -> Result<(), StoreError> {
+    match timeout(APPLY_TIMEOUT, shared.progress.reach(revision)).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(StoreError::Closed),
         Err(_) => Err(StoreError::OutcomeUnknown),
     }
 }
 
-fn refused(failure: Failure, txn: &Txn) -> StoreError {
+fn txn_error(failure: Failure, txn: &Txn) -> StoreError {
     match failure.into() {
         StoreError::TooLarge { .. } => {
             let size = |op: &Op| if let Op::Put { key, value, .. } = op { key.len() + value.len() } else { 0 };
@@ -105,7 +104,7 @@ fn refused(failure: Failure, txn: &Txn) -> StoreError {
 }
 
 /// The current term, if a leader of an earlier one decided on the transaction.
-fn superseded(shared: &Shared, txn: &Txn) -> Option<Term> {
+fn superseding_term(shared: &Shared, txn: &Txn) -> Option<Term> {
     let term = shared.term();
     let of_another = |compare: &Compare| matches!(compare, Compare::Term { term: of } if *of != term);
     txn.compare.iter().any(of_another).then_some(term)
@@ -115,12 +114,8 @@ fn writes(op: &Op) -> bool {
     !matches!(op, Op::Range { .. })
 }
 
-fn counter(op: &Op) -> Option<&Bytes> {
+fn counter_key(op: &Op) -> Option<&Bytes> {
     if let Op::Add { key, .. } = op { Some(key) } else { None }
-}
-
-pub fn revision_of(header: Option<&api::ResponseHeader>) -> Revision {
-    Revision(header.map_or(0, |header| header.revision.cast_unsigned()))
 }
 
 /// A transaction for etcd.
@@ -135,11 +130,11 @@ struct Plan {
 }
 
 impl Plan {
-    /// The same comparisons and operations.
+    /// Translates comparisons and operations one to one.
     fn plain(layout: &Layout, txn: &Txn) -> Self {
         let compare = txn.compare.iter().flat_map(|compare| conditions(layout, txn.space, compare)).collect();
         Self {
-            request: request(layout, txn.space, compare, &txn.then, None),
+            request: build_request(layout, txn.space, compare, &txn.then, None),
             succeeds: true,
             writes: txn.then.iter().any(writes),
             at: Revision(0),
@@ -152,11 +147,11 @@ impl Plan {
         let succeeds = machine.holds(txn.space, &txn.compare, at)?;
         let ops = if succeeds { &txn.then } else { &txn.otherwise };
         let mut compare = Vec::new();
-        let mut keys: BTreeSet<&Bytes> = ops.iter().filter_map(counter).collect();
+        let mut keys: BTreeSet<&Bytes> = ops.iter().filter_map(counter_key).collect();
         for condition in &txn.compare {
             match condition {
                 Compare::Term { .. } => compare.extend(conditions(layout, txn.space, condition)),
-                // A range that has changed stays so.
+                // A range that has changed cannot become unchanged again.
                 Compare::Unchanged { .. } if !succeeds => {}
                 Compare::Unchanged { .. } => compare.extend(conditions(layout, txn.space, condition)),
                 Compare::ModRevision { key, .. }
@@ -175,7 +170,7 @@ impl Plan {
             compare.extend(conditions(layout, txn.space, &same));
         }
         Ok(Self {
-            request: request(layout, txn.space, compare, ops, Some((machine, at))),
+            request: build_request(layout, txn.space, compare, ops, Some((machine, at))),
             succeeds,
             writes: ops.iter().any(writes),
             at,
@@ -231,8 +226,8 @@ fn conditions(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<api::C
     }
 }
 
-/// The operations as one request. `counted`: where the current values of counters are.
-fn request(
+/// Builds one request from the operations. `counted` is the state and revision from which counters are read.
+fn build_request(
     layout: &Layout,
     space: KeySpace,
     compare: Vec<api::Compare>,
@@ -275,7 +270,7 @@ fn request(
 }
 
 /// The results of `ops`, which etcd has executed in `revision`.
-fn results(
+fn collect_results(
     shared: &Shared,
     space: KeySpace,
     revision: Revision,
@@ -287,7 +282,7 @@ fn results(
         Some(Response::ResponseDeleteRange(response)) => response.deleted > 0,
         _ => false,
     };
-    // Otherwise the revision is that of another transaction.
+    // If nothing has changed, the revision belongs to another transaction.
     let changes = if responses.iter().take(ops.len()).any(changed) {
         shared.machine.history_of(space, (revision, revision), b"")?
     } else {

@@ -5,15 +5,15 @@
 //! levels, Python.
 //!
 //! ```text
-//!   Nodes      nodes.rs    registers nodes, renews their Leases evenly over the interval, makes some fail
-//!     |-- pods.rs          acts as the kubelet for the pods of one node
-//!     `-- watch.rs          a watch that is kept open and resumed; its events are discarded
-//!   Volley     requests.rs   requests from one template at a given rate, each measured from the moment it is sent
-//!   Watches    watches.rs  many watches, opened at a given rate
-//!   Track      tracker.rs    one list and watch of a run's objects: which are ready, bound, gone
+//!   nodes/          registers nodes, renews their Leases evenly over the interval, makes some fail
+//!   nodes/pods.rs   acts as the kubelet for the pods of one node
+//!   requests.rs     requests from one template at a given rate, each measured from the moment it is sent
+//!   watch.rs        a watch that is kept open and resumed
+//!   watches.rs      many watches, opened at a given rate
+//!   tracker.rs      one list and watch of a run's objects: which are ready, bound, gone
 //! ```
 //!
-//! Start reading at `nodes.rs`.
+//! Start reading at `nodes/`.
 
 mod nodes;
 mod requests;

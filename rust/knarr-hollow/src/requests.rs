@@ -16,13 +16,13 @@ use crate::sample::{Failure, Sample, Samples, call, revision_in, send};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval of requests to a server that has stopped responding.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The requests to send: one for each number.
 pub struct Shots {
     pub method: Method,
-    /// Chosen in turn, by the number.
+    /// The paths, which the requests use round-robin.
     pub paths: Vec<Template>,
     pub body: Template,
     pub content_type: HeaderValue,
@@ -35,7 +35,7 @@ pub struct Shots {
     pub delete: Option<(Duration, Vec<Template>, Template)>,
 }
 
-/// See the module. Ends when dropped.
+/// A running series of requests. Dropping it cancels the rest.
 pub struct Volley {
     state: Arc<State>,
     task: AbortHandle,
@@ -44,13 +44,13 @@ pub struct Volley {
 struct State {
     client: Client,
     shots: Shots,
-    room: Semaphore,
+    permits: Semaphore,
     samples: Samples,
     begun: AtomicUsize,
     ended: AtomicBool,
     /// Since when the server has not responded.
-    away: Mutex<Option<Instant>>,
-    asking: tokio::sync::Mutex<()>,
+    down_since: Mutex<Option<Instant>>,
+    probe_lock: tokio::sync::Mutex<()>,
 }
 
 impl Drop for Volley {
@@ -68,13 +68,13 @@ impl Volley {
     pub fn new(client: Client, shots: Shots) -> Self {
         let state = Arc::new(State {
             client,
-            room: Semaphore::new(shots.together),
+            permits: Semaphore::new(shots.together),
             shots,
             samples: Samples::default(),
             begun: AtomicUsize::new(0),
             ended: AtomicBool::new(false),
-            away: Mutex::default(),
-            asking: tokio::sync::Mutex::default(),
+            down_since: Mutex::default(),
+            probe_lock: tokio::sync::Mutex::default(),
         });
         let task = tokio::spawn(state.clone().run()).abort_handle();
         Self { state, task }
@@ -91,7 +91,7 @@ impl Volley {
 
     /// How long the server has not responded.
     pub fn silence(&self) -> Duration {
-        self.state.away.lock().map_or(Duration::ZERO, |since| since.elapsed())
+        self.state.down_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     pub fn take(&self) -> Vec<Sample> {
@@ -108,28 +108,28 @@ impl State {
             tokio::time::sleep_until(due.into()).await;
             // Wait here, not in the task, so that no tasks exist for requests that may not start yet. The semaphore is
             // never closed.
-            let Ok(place) = self.room.acquire().await else { return };
-            place.forget();
+            let Ok(permit) = self.permits.acquire().await else { return };
+            permit.forget();
             self.begun.fetch_add(1, Ordering::Relaxed);
             while work.try_join_next().is_some() {}
-            work.spawn(self.clone().one(*number));
+            work.spawn(self.clone().run_request(*number));
         }
         while work.join_next().await.is_some() {}
         self.ended.store(true, Ordering::Release);
     }
 
-    /// The request for a number, which already has its place, and the deletion that follows.
-    async fn one(self: Arc<Self>, number: u32) {
-        let place = Place(&self.room);
+    /// Sends the request for a number, whose permit is already acquired, and the deletion that follows.
+    async fn run_request(self: Arc<Self>, number: u32) {
+        let permit = Permit(&self.permits);
         let Shots { method, paths, body, content_type, delete, .. } = &self.shots;
         let path = paths[number as usize % paths.len()].fill(number);
         let first =
             Call { content_type: content_type.clone(), ..call(method.clone(), path, body.fill(number), TIMEOUT) };
         let done = self.send(number, false, &first).await;
-        drop(place);
+        drop(permit);
         let (true, Some((after, paths, body))) = (done, delete) else { return };
         tokio::time::sleep(*after).await;
-        let _place = self.room.acquire().await;
+        let _permit = self.permits.acquire().await;
         let path = paths[number as usize % paths.len()].fill(number);
         self.send(number, true, &call(Method::DELETE, path, body.fill(number), TIMEOUT)).await;
     }
@@ -147,25 +147,25 @@ impl State {
         done
     }
 
-    /// Keeps its place until the server responds again. So an outage fails only the requests in progress, not one for
-    /// each that the rate would start.
+    /// Holds the request's permit until the server responds again. So an outage fails only the requests in progress,
+    /// not one for each that the rate would start.
     async fn wait_for_server(&self, since: Instant) {
-        self.away.lock().get_or_insert(since);
-        let _alone = self.asking.lock().await;
-        while self.away.lock().is_some() {
-            let version = call(Method::GET, "/version".to_owned(), String::new(), ASK_TIMEOUT);
+        self.down_since.lock().get_or_insert(since);
+        let _alone = self.probe_lock.lock().await;
+        while self.down_since.lock().is_some() {
+            let version = call(Method::GET, "/version".to_owned(), String::new(), PROBE_TIMEOUT);
             match send(&self.client, &version).await {
-                Err(Failure { code: 0, .. }) => tokio::time::sleep(ASK_AGAIN).await,
-                Ok(_) | Err(_) => *self.away.lock() = None,
+                Err(Failure { code: 0, .. }) => tokio::time::sleep(PROBE_INTERVAL).await,
+                Ok(_) | Err(_) => *self.down_since.lock() = None,
             }
         }
     }
 }
 
-/// A place that was taken with `forget`, and is released when dropped.
-struct Place<'a>(&'a Semaphore);
+/// Returns a detached permit to the semaphore when dropped.
+struct Permit<'a>(&'a Semaphore);
 
-impl Drop for Place<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         self.0.add_permits(1);
     }

@@ -13,18 +13,20 @@ use std::sync::LazyLock;
 const SAMPLES_MAX: usize = 1 << 20;
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
-/// number: that of the object or node. again: it is the deletion that follows a creation. Ok: the revision, or 0 if the
-/// response has none.
+/// The measurement of one request.
 #[derive(Clone, Debug)]
 pub struct Sample {
+    /// The number of the object or node.
     pub number: u32,
+    /// Whether this is the deletion that follows a creation.
     pub again: bool,
     pub began: Instant,
     pub took: Duration,
+    /// The response's revision, or 0 if it has none.
     pub outcome: Result<u64, Failure>,
 }
 
-/// code 0: there was no response, and the body has the reason.
+/// A failed request. Code 0 means that there was no response, and the body then holds the reason.
 #[derive(Clone, Debug)]
 pub struct Failure {
     pub code: u16,

@@ -17,7 +17,7 @@ impl Template {
         Self(parts.into())
     }
 
-    /// The same with a text in front of it.
+    /// Returns this template with `text` in front of it.
     pub fn behind(&self, text: &str) -> Self {
         let mut parts = self.0.to_vec();
         parts[0] = format!("{text}{}", parts[0]).into();

@@ -17,7 +17,7 @@ use crate::sample::{call, send};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WATCH_SECONDS: u64 = 600;
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: usize = 500;
 
 #[derive(Deserialize, Default)]
@@ -102,7 +102,7 @@ struct PageMeta<'a> {
 
 /// Whether an object has reached its desired state: a pod Ready or ended, a node Ready and schedulable, a Deployment
 /// rolled out.
-fn settled(kind: &str, object: &Object<'_>) -> bool {
+fn is_settled(kind: &str, object: &Object<'_>) -> bool {
     let Object { metadata, spec, status } = object;
     let ready = || status.conditions.iter().any(|each| each.kind == "Ready" && each.status == "True");
     let seen = status.observed_generation >= metadata.generation;
@@ -121,22 +121,24 @@ fn settled(kind: &str, object: &Object<'_>) -> bool {
     }
 }
 
-/// What is waited for.
+/// The state that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
-    /// The number of objects in their desired state.
+    /// The objects are in their desired state.
     Ready,
-    /// They have a node.
+    /// The pods have a node.
     Bound,
     Gone,
 }
 
-/// A pod became Ready for the first time, or was deleted before (`ready` is None). owned: a controller created it.
+/// The startup of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
     pub key: String,
+    /// Whether a controller created the pod.
     pub owned: bool,
     pub shown: Instant,
+    /// When the pod first became Ready; None if it never did.
     pub ready: Option<Instant>,
 }
 
@@ -152,7 +154,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// least: the minimum revision that counts as Ready.
+    /// `least` is the minimum revision that counts as Ready.
     fn has_reached(&self, until: Until, least: u64) -> bool {
         match until {
             Until::Gone => false,
@@ -163,18 +165,18 @@ impl Entry {
 }
 
 #[derive(Default)]
-struct Known {
+struct TrackerState {
     entries: HashMap<String, Entry, FixedState>,
     /// The awaited keys that have not reached `until` yet, with the minimum revision that counts.
     wanted: HashMap<String, u64, FixedState>,
-    /// None: not known yet.
+    /// The awaited state; None until the first call of `missing`.
     until: Option<Until>,
     starts: Vec<Start>,
     round: u32,
     synced: bool,
 }
 
-impl Known {
+impl TrackerState {
     fn put(&mut self, kind: &str, object: &Object<'_>, now: Instant) {
         let meta = &object.metadata;
         let key = format!("{}/{}", meta.namespace, meta.name);
@@ -188,7 +190,7 @@ impl Known {
             round: 0,
         });
         entry.revision = meta.resource_version.parse().unwrap_or(0);
-        entry.settled = settled(kind, object);
+        entry.settled = is_settled(kind, object);
         entry.bound = !object.spec.node_name.is_empty();
         entry.round = self.round;
         if let (Some(until), Some(least)) = (self.until, self.wanted.get(key.as_str()))
@@ -228,8 +230,8 @@ impl Known {
         self.until = None;
     }
 
-    /// The first call looks at every key. After that, changes keep the count up to date: looking at 300,000 keys several
-    /// times a second would take a third of a core.
+    /// The first call looks at every key. After that, changes keep the count up to date: looking at 300,000 keys
+    /// several times a second would take a third of a core.
     fn missing(&mut self, until: Until) -> usize {
         if self.until != Some(until) {
             self.until = Some(until);
@@ -243,9 +245,9 @@ impl Known {
     }
 }
 
-/// See the module. Ends when dropped.
+/// Tracks the objects of one collection until it is dropped.
 pub struct Track {
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<TrackerState>>,
     task: AbortHandle,
 }
 
@@ -260,10 +262,10 @@ impl Track {
         self.task.abort();
     }
 
-    /// path: that of the collection, with a selector. Must be called inside a runtime.
+    /// `path` is the collection's path with a selector. Must be called inside a runtime.
     pub fn new(client: Client, kind: &str, path: &str) -> Self {
-        let known = Arc::new(Mutex::new(Known::default()));
-        let follow = Follow { client, kind: kind.to_owned(), path: path.to_owned(), known: known.clone() };
+        let known = Arc::new(Mutex::new(TrackerState::default()));
+        let follow = Reflector { client, kind: kind.to_owned(), path: path.to_owned(), known: known.clone() };
         Self { known, task: tokio::spawn(follow.run()).abort_handle() }
     }
 
@@ -272,12 +274,12 @@ impl Track {
         self.known.lock().synced
     }
 
-    /// From now on `missing` is about these: NAMESPACE/NAME, and the minimum revision that counts.
+    /// Sets the objects that `missing` counts, each as NAMESPACE/NAME with the minimum revision that counts.
     pub fn want(&self, keys: Vec<(String, u64)>) {
         self.known.lock().want(keys);
     }
 
-    /// How many have not reached their desired state since they were wanted.
+    /// How many of the awaited objects have not reached `until` yet.
     pub fn missing(&self, until: Until) -> usize {
         self.known.lock().missing(until)
     }
@@ -302,14 +304,14 @@ impl Track {
     }
 }
 
-struct Follow {
+struct Reflector {
     client: Client,
     kind: String,
     path: String,
-    known: Arc<Mutex<Known>>,
+    known: Arc<Mutex<TrackerState>>,
 }
 
-impl Follow {
+impl Reflector {
     async fn run(self) {
         let mut revision = None;
         loop {
@@ -318,13 +320,13 @@ impl Follow {
                 Some(revision) => self.watch(revision).await,
             };
             if next.is_none() {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
             revision = next;
         }
     }
 
-    /// The revision to watch from; None: list again.
+    /// Lists all objects. Returns the revision to watch from, or None if the list must be repeated.
     async fn list(&self) -> Option<u64> {
         self.known.lock().round += 1;
         let mut next = String::new();
@@ -343,12 +345,12 @@ impl Follow {
         }
     }
 
-    /// Like `list`, after the watch has ended.
+    /// Follows one watch to its end. Returns the revision to resume from, or None if a new list is needed.
     async fn watch(&self, mut revision: u64) -> Option<u64> {
         let options = "watch=true&allowWatchBookmarks=true";
         let path = format!("{}&{options}&timeoutSeconds={WATCH_SECONDS}&resourceVersion={revision}", self.path);
         let Ok(opened) = self.client.stream(&call(Method::GET, path, String::new(), TIMEOUT)).await else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
             return Some(revision);
         };
         let mut stream = opened.ok()?;
@@ -411,19 +413,19 @@ mod tests {
             ("Node", tainted, false),
             ("ConfigMap", "{}", true),
         ] {
-            assert_eq!(settled(kind, &object(text)), wanted, "{kind} {text}");
+            assert_eq!(is_settled(kind, &object(text)), wanted, "{kind} {text}");
         }
     }
 
     #[test]
     fn what_is_waited_for_counts_once_it_was_seen() {
         let now = Instant::now();
-        let mut known = Known { round: 1, ..Known::default() };
+        let mut known = TrackerState { round: 1, ..TrackerState::default() };
         let pod = |revision: u64, rest: &str| {
             format!(r#"{{"metadata":{{"namespace":"n","name":"a","resourceVersion":"{revision}"}},{rest}}}"#)
         };
         let ready = r#""spec":{"nodeName":"x"},"status":{"conditions":[{"type":"Ready","status":"True"}]}"#;
-        let want = |known: &mut Known, revision| known.want([("n/a".to_owned(), revision)]);
+        let want = |known: &mut TrackerState, revision| known.want([("n/a".to_owned(), revision)]);
         want(&mut known, 3);
         assert_eq!(known.missing(Until::Ready), 1);
         known.put("Pod", &object(&pod(2, ready)), now);

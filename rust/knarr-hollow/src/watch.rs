@@ -23,8 +23,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// client-go's reflector, so that nodes return at the same pace as real ones.
 const PAUSE_FIRST: Duration = Duration::from_millis(800);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
-/// A watch that ends sooner was refused in its first event.
-const LIVED: Duration = Duration::from_secs(1);
+/// A watch that ends sooner than this counts as rejected.
+const LIFETIME_MIN: Duration = Duration::from_secs(1);
 
 /// The state that many watches share.
 #[derive(Debug)]
@@ -54,22 +54,22 @@ impl Figures {
 }
 
 /// Counts an open watch until dropped.
-struct Open<'a>(&'a AtomicUsize);
+struct OpenGuard<'a>(&'a AtomicUsize);
 
-impl<'a> Open<'a> {
+impl<'a> OpenGuard<'a> {
     fn new(count: &'a AtomicUsize) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         Self(count)
     }
 }
 
-impl Drop for Open<'_> {
+impl Drop for OpenGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// One watch. path: that of a collection, with selectors if needed.
+/// One watch. `path` is a collection's path, optionally with selectors.
 pub struct Watch {
     pub client: Client,
     pub path: Arc<Template>,
@@ -85,11 +85,11 @@ pub struct Watch {
 
 /// Receives the events of a watch.
 pub trait Listener: Send {
-    /// The watch starts with all existing objects.
-    fn anew(&mut self) {}
-    /// A watch begins: an incomplete event of the last one is void.
-    fn opened(&mut self) {}
-    fn told(&mut self, _chunk: &[u8]) {}
+    /// Called before a watch that starts with all existing objects.
+    fn on_reset(&mut self) {}
+    /// Called when a watch opens, so that an incomplete event of the previous one can be dropped.
+    fn on_open(&mut self) {}
+    fn on_chunk(&mut self, _chunk: &[u8]) {}
 }
 
 /// For watches that only have to exist; ignores the events.
@@ -104,13 +104,13 @@ impl Watch {
         let mut pause = PAUSE_FIRST;
         loop {
             if revision == 0 {
-                listener.anew();
+                listener.on_reset();
             }
             match Box::pin(self.open(revision)).await {
                 Ok(mut stream) => {
-                    let (_open, began) = (Open::new(&self.figures.watching), Instant::now());
-                    listener.opened();
-                    let mut moved = pin!(self.moved());
+                    let (_open, began) = (OpenGuard::new(&self.figures.watching), Instant::now());
+                    listener.on_open();
+                    let mut moved = pin!(self.wait_for_move());
                     let was_moved = loop {
                         let chunk = tokio::select! {
                             () = &mut moved => break true,
@@ -121,9 +121,9 @@ impl Watch {
                         self.figures.changes.fetch_add(events as u64, Ordering::Relaxed);
                         let complete = memchr::memrchr(b'\n', &chunk).unwrap_or(0);
                         revision = revision_in(&chunk[..complete]).max(revision);
-                        listener.told(&chunk);
+                        listener.on_chunk(&chunk);
                     };
-                    if was_moved || began.elapsed() > LIVED {
+                    if was_moved || began.elapsed() > LIFETIME_MIN {
                         pause = PAUSE_FIRST;
                         continue;
                     }
@@ -137,7 +137,7 @@ impl Watch {
         }
     }
 
-    async fn moved(&self) {
+    async fn wait_for_move(&self) {
         match &self.moved {
             Some(moved) => moved.notified().await,
             None => std::future::pending().await,
@@ -146,7 +146,7 @@ impl Watch {
 
     async fn open(&self, revision: u64) -> Result<Stream, Failure> {
         // The semaphore is never closed.
-        let _place = self.figures.opening.acquire().await;
+        let _permit = self.figures.opening.acquire().await;
         let mut path = self.path.fill(self.number);
         path.push(if path.contains('?') { '&' } else { '?' });
         let seconds = WATCH_SECONDS + chance(WATCH_SECONDS);

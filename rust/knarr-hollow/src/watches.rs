@@ -12,9 +12,9 @@ use crate::sample::Sample;
 use crate::watch::{Figures, Nobody, Watch};
 
 /// Maximum number of watches that are opened at the same time.
-const TOGETHER: usize = 256;
+const CONCURRENCY_MAX: usize = 256;
 
-/// See the module.
+/// A set of watches, which stay open until it is dropped.
 pub struct Watches {
     figures: Arc<Figures>,
     begun: Arc<AtomicUsize>,
@@ -34,7 +34,7 @@ impl Watches {
 
     /// paths: those of collections, used in turn. rate: watches to open per second. Must be called inside a runtime.
     pub fn new(client: Client, paths: &[Template], count: u32, rate: f64) -> Self {
-        let figures = Arc::new(Figures::new(TOGETHER));
+        let figures = Arc::new(Figures::new(CONCURRENCY_MAX));
         let begun = Arc::new(AtomicUsize::new(0));
         let paths: Vec<_> = paths.iter().cloned().map(Arc::new).collect();
         let (own, counter) = (figures.clone(), begun.clone());

@@ -2,8 +2,12 @@
 //!
 //! Knows: files, threads, time. Does not know: Kubernetes, or any decisions; the cores make these. Start reading at
 //! [`LocalStore`].
+//!
+//! `system/` wraps the operating system. `store/` runs a member of the store, and `members/` connects it to the others.
+//! `scheduler/` runs the scheduler, and `dns/` the DNS server. `logging.rs` writes the log lines of all crates.
 
 pub mod dns;
+pub mod logging;
 pub mod members;
 pub mod scheduler;
 mod store;

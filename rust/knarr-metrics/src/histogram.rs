@@ -22,7 +22,7 @@ pub const fn doubling<const N: usize>(first: f64) -> [f64; N] {
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [f64],
-    /// One more than there are bounds. Their sum is the count, so a reader never sees the two disagree.
+    /// One bucket per bound, and one for infinity. The count is their sum, so a reader never sees the two disagree.
     buckets: Box<[AtomicU64]>,
     sum_bits: AtomicU64,
 }
@@ -52,7 +52,7 @@ impl Histogram {
         self.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
     }
 
-    /// The lines of its buckets, sum and count. `labels`: as for [`sample`].
+    /// Appends the lines of its buckets, sum and count. `labels` has the same form as for [`write_sample`].
     pub fn write(&self, out: &mut String, name: &str, labels: &str) {
         let comma = if labels.is_empty() { "" } else { "," };
         let mut count = 0;

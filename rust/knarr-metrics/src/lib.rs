@@ -19,7 +19,7 @@ pub fn head(out: &mut String, name: &str, kind: &str, help: &str) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}"); // writing to a String cannot fail
 }
 
-/// One value. `labels`: `name="value"` pairs with commas between them, already escaped; may be empty.
+/// Appends one sample. `labels` holds escaped `name="value"` pairs, separated by commas, and may be empty.
 pub fn sample(out: &mut String, name: &str, labels: &str, value: impl Display) {
     let _ =
         if labels.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{labels}}} {value}") };

@@ -1,4 +1,4 @@
-//! The figures of this process, under the names of Prometheus' client libraries.
+//! The metrics of this process, under the names of Prometheus' client libraries.
 
 use std::fs::read_to_string;
 

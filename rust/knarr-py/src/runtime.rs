@@ -49,7 +49,7 @@ const PANIC_PAUSE: Duration = Duration::from_secs(1);
 /// work is lost.
 pub(crate) fn start_thread(name: &'static str, work: impl FnMut() + Send + 'static) -> std::io::Result<()> {
     let tell = move |why: &str| {
-        eprintln!("{name}: panicked, restarting: {why}");
+        tracing::error!(thread = name, error = why, "thread panicked, restarting");
         thread::sleep(PANIC_PAUSE);
     };
     thread::Builder::new().name(name.to_owned()).spawn(move || restarting(work, tell)).map(drop)

@@ -1,5 +1,5 @@
-//! What a member's owner recorded about it outside of its directory. Files that were deleted, or put back from an
-//! earlier copy, can be valid in themselves; only such a record shows the loss.
+//! A record of a member's progress, which its owner keeps outside its directory. A directory with deleted or
+//! rolled-back files can look valid, so only this record reveals the loss.
 
 use knarr_base::{LogIndex, MemberId};
 

@@ -9,6 +9,7 @@
 //!
 //! This is the same for any number of members. A single member starts an election at once ([`Group::campaign`]).
 
+mod events;
 mod retention;
 mod snapshots;
 
@@ -24,9 +25,10 @@ use crate::checkpoint::Checkpoint;
 use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
 use crate::log::{Entry, Hard, Log, LogOptions, Recovered, oldest_segment};
-use crate::membership::Membership;
-use crate::message::{self, Change, Malformed, exceeds};
-use crate::snapshot::{Received, Snapshot, adopt, load, open_newest, remove_incoming};
+use crate::membership::{Change, Membership};
+use crate::message::{self, Malformed, exceeds};
+use crate::metadata::Snapshot;
+use crate::snapshot::{Received, adopt, load, open_newest, remove_incoming};
 use crate::storage::{Tail, from_raft, metadata, tail};
 
 /// The options for opening a group.
@@ -38,7 +40,7 @@ pub struct Options {
     pub log: LogOptions,
     /// Bytes of applied entries to keep in memory for members that lag behind. A single member keeps none.
     pub entry_cache_bytes_max: usize,
-    /// What the directory must at least hold. None: it may be new.
+    /// The progress that the directory must contain. None allows a new directory.
     pub checkpoint: Option<Checkpoint>,
 }
 
@@ -66,7 +68,7 @@ pub struct Committed {
     pub data: Bytes,
 }
 
-/// The result of [`Group::work`].
+/// The result of [`Group::process_ready`].
 #[derive(Debug, Default)]
 pub struct Done {
     /// The pages and the file size of a snapshot that replaces everything before it.
@@ -79,7 +81,7 @@ pub struct Done {
 
 /// The state of a group after opening it.
 pub struct Started {
-    /// The group, before an election; [`Group::work`] returns the entries after the snapshot.
+    /// The group, before an election; [`Group::process_ready`] returns the entries after the snapshot.
     pub group: Group,
     /// The pages of the newest snapshot; None for a new store.
     pub pages: Option<Vec<Bytes>>,
@@ -106,26 +108,29 @@ pub struct Group {
     membership: Membership,
     rng: Box<dyn Rng>,
     /// The term and role for which the election timeout was drawn, and the timeout.
-    drawn: (u64, StateRole, usize),
+    election_timeout: (u64, StateRole, usize),
     applied: LogIndex,
     applied_term: Term,
     ticks: u64,
     /// The tick of each member's last message.
     heard: BTreeMap<MemberId, u64>,
-    /// What the message of a snapshot refers to, while Raft processes it.
+    /// The received snapshot, while Raft processes the message that offers it.
     received: Option<Received>,
     /// Committed changes of members that have not been passed to Raft yet.
     changes: Vec<Change>,
-    /// The snapshot that is being written, and its metadata.
+    /// The newest durable snapshot.
     newest: Option<Snapshot>,
+    /// The index of the snapshot that is being written.
     begun: Option<LogIndex>,
-    /// Bytes in the log when the last snapshot began, and the size of that snapshot.
+    /// Bytes in the log when the last snapshot began.
     snapshot_at_bytes: u64,
+    /// Bytes in the log when it was opened.
     started_bytes: u64,
-    /// See [`Group::keep_for_absent`].
+    /// See [`Group::set_retention_bytes`].
     absent_bytes_max: usize,
     /// See [`Group::lost_entry`].
     lost_entry: Option<LogIndex>,
+    logged: events::LoggedState,
 }
 
 impl Group {
@@ -188,7 +193,7 @@ impl Group {
             Err(error) => panic!("Raft refuses a configuration that is our own: {error}"),
         };
         let group = Self {
-            drawn: (u64::MAX, StateRole::Follower, 0),
+            election_timeout: (u64::MAX, StateRole::Follower, 0),
             snapshot_at_bytes: 0,
             node,
             log,
@@ -208,32 +213,34 @@ impl Group {
             started_bytes,
             absent_bytes_max: 0,
             lost_entry: None,
+            logged: events::LoggedState::new(hard),
         };
         Ok(Started { group, pages, snapshot_bytes })
     }
 
-    /// Starts an election. A single member does this immediately; [`Group::work`] then carries it out.
+    /// Starts an election. A single member does this immediately; [`Group::process_ready`] then carries it out.
     pub fn campaign(&mut self) {
-        // Raft would let a member without a vote stand, and end the process when it wins.
+        // The Raft library would let a learner campaign, and panic if it won.
         if self.node.raft.promotable() {
             let _ = self.node.campaign(); // refused if it already leads
         }
     }
 
-    /// One tick of [`limits::TICK_MS`] has passed.
+    /// Advances the time by one tick of [`limits::TICK_MS`].
     pub fn tick(&mut self) {
         self.ticks += 1;
         self.draw_timeout();
         self.node.tick();
+        self.log_silent_peers();
     }
 
     /// Raft draws election timeouts from the thread's random generator; a replay needs them from ours.
     fn draw_timeout(&mut self) {
         let raft = &mut self.node.raft;
-        if (raft.term, raft.state, raft.randomized_election_timeout()) != self.drawn {
+        if (raft.term, raft.state, raft.randomized_election_timeout()) != self.election_timeout {
             let timeout = limits::ELECTION_TICKS + self.rng.below(limits::ELECTION_TICKS as u64) as usize;
             raft.set_randomized_election_timeout(timeout);
-            self.drawn = (raft.term, raft.state, timeout);
+            self.election_timeout = (raft.term, raft.state, timeout);
         }
     }
 
@@ -304,7 +311,8 @@ impl Group {
         Some(Progress { matched, silent_ticks })
     }
 
-    /// Proposes an entry; [`Group::work`] returns it if it is committed. It may be lost. False: there is no leader.
+    /// Proposes an entry; [`Group::process_ready`] returns it if it is committed. It may be lost. False: there is no
+    /// leader.
     #[must_use]
     pub fn propose(&mut self, data: Vec<u8>) -> bool {
         self.lost_entry.is_none() && self.node.propose(Vec::new(), data).is_ok()
@@ -322,7 +330,7 @@ impl Group {
     }
 
     /// Asks up to which entry this member must have applied the log before it answers a read that begins now.
-    /// [`Done::reads`] returns the result with `context`. The request may be lost: then repeat it.
+    /// [`Output::reads`] returns the result with `context`. The request may be lost: then repeat it.
     pub fn read(&mut self, context: u64) {
         // A leader distinguishes requests only by these bytes, so they must differ between members and incarnations.
         let unique = [self.identity.id.0, self.log.life, context];
@@ -330,7 +338,7 @@ impl Group {
     }
 
     /// The context of a response, if the request belongs to this incarnation.
-    fn question(&self, unique: &[u8]) -> Option<u64> {
+    fn own_read_context(&self, unique: &[u8]) -> Option<u64> {
         let (ours, context) = unique.split_last_chunk::<8>()?;
         let is_ours = ours == [self.identity.id.0, self.log.life].map(u64::to_le_bytes).concat();
         is_ours.then_some(u64::from_le_bytes(*context))
@@ -342,9 +350,9 @@ impl Group {
     pub fn step(&mut self, message: Bytes) -> Result<(), Malformed> {
         let (message, snapshot) = message::decode(message)?;
         if snapshot.is_some() {
-            return Err(Malformed); // snapshots come with a file, through `receive`
+            return Err(Malformed); // snapshots come with a file, through `receive_snapshot`
         }
-        self.take_message(message);
+        self.handle_message(message);
         Ok(())
     }
 
@@ -355,7 +363,7 @@ impl Group {
         let (mut message, snapshot) = message::decode(message)?;
         let snapshot = snapshot.filter(|snapshot| *snapshot == received.loaded.snapshot).ok_or(Malformed)?;
         message.mut_snapshot().set_metadata(metadata(&snapshot));
-        self.take_message(message);
+        self.handle_message(message);
         // Raft may not need it, or may still be processing an earlier one.
         if self.node.snap().is_some_and(|taken| taken.get_metadata().index == snapshot.index.0) {
             self.received = Some(received);
@@ -363,12 +371,12 @@ impl Group {
         Ok(())
     }
 
-    fn take_message(&mut self, message: Message) {
+    fn handle_message(&mut self, message: Message) {
         let from = MemberId(message.from);
         if message.to != self.identity.id.0 || self.membership.removed(from) || exceeds(&message, self.last()) {
             return;
         }
-        self.lost_entry = self.lost_entry.or_else(|| self.proves_loss(&message));
+        self.lost_entry = self.lost_entry.or_else(|| self.detect_lost_entry(&message));
         if self.lost_entry.is_some() {
             return;
         }
@@ -385,9 +393,10 @@ impl Group {
         let _ = self.node.step(message);
     }
 
-    /// An entry that this member must once have had, if the message shows that. A leader's heartbeat commits only what
-    /// this member has confirmed. And a sole voter commits every change itself, so nobody else can lead its group.
-    fn proves_loss(&self, message: &Message) -> Option<LogIndex> {
+    /// Returns an entry that this member has lost, if the message proves a loss. A leader's heartbeat commits only
+    /// entries that this member has confirmed. A sole voter commits every change itself, so nobody else can lead its
+    /// group.
+    fn detect_lost_entry(&self, message: &Message) -> Option<LogIndex> {
         let is_heartbeat = message.msg_type == MessageType::MsgHeartbeat;
         if is_heartbeat && message.commit > self.last().0 {
             return Some(LogIndex(message.commit));
@@ -396,8 +405,8 @@ impl Group {
         (is_from_leader && self.membership.ids_of_voters() == [self.identity.id]).then(|| LogIndex(self.last().0 + 1))
     }
 
-    /// An entry that the others know this member to have had, but which its log lacks: its files were rolled back. It
-    /// has also forgotten its votes, so it takes no part in the group any more.
+    /// An entry that this member once confirmed but no longer has, because its files were rolled back. Such a member
+    /// has also lost its votes, so it stops taking part in the group.
     #[must_use]
     pub fn lost_entry(&self) -> Option<LogIndex> {
         self.lost_entry
@@ -411,12 +420,11 @@ impl Group {
         }
     }
 
-    /// Member `id` cannot be reached now.
     pub fn unreachable(&mut self, id: MemberId) {
         self.node.report_unreachable(id.0);
     }
 
-    /// Whether the snapshot for `id` arrived.
+    /// Reports whether the snapshot for `id` arrived.
     pub fn sent(&mut self, id: MemberId, whole: bool) {
         self.node.report_snapshot(id.0, if whole { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
@@ -441,14 +449,15 @@ impl Group {
         let mut done = Done::default();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
-            self.keep_members(ready.committed_entries())?;
+            self.persist_membership_commit(ready.committed_entries())?;
             // A leader sends messages while it writes. A follower's messages confirm what it has written.
             self.send(ready.take_messages(), net)?;
             if !ready.snapshot().is_empty() {
                 self.restore(ready.snapshot().get_metadata().clone(), &mut done)?;
             }
             for read in ready.take_read_states() {
-                done.reads.extend(self.question(&read.request_ctx).map(|context| (context, LogIndex(read.index))));
+                done.reads
+                    .extend(self.own_read_context(&read.request_ctx).map(|context| (context, LogIndex(read.index))));
             }
             self.take(ready.take_committed_entries(), &mut done.committed);
             let entries = ready.take_entries();
@@ -465,7 +474,7 @@ impl Group {
             if let Some(commit) = light.commit_index() {
                 self.node.mut_store().hard.commit = commit;
             }
-            self.keep_members(light.committed_entries())?;
+            self.persist_membership_commit(light.committed_entries())?;
             self.send(light.take_messages(), net)?;
             self.take(light.take_committed_entries(), &mut done.committed);
             self.node.advance_apply();
@@ -473,12 +482,13 @@ impl Group {
         }
         self.draw_timeout();
         self.forget();
+        self.log_election();
         Ok(done)
     }
 
     /// Records on disk that a change of members is committed, before anybody learns about it. A removed member
     /// disappears as soon as it knows; a member that restarted without this record would wait for its vote.
-    fn keep_members(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
+    fn persist_membership_commit(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
         let change = committed.iter().rfind(|entry| entry.entry_type != EntryType::EntryNormal);
         match change.filter(|change| change.index > self.log.hard.commit) {
             Some(change) => Ok(self.log.append(Hard { commit: change.index, ..self.hard() }, &[])?),
@@ -535,7 +545,10 @@ impl Group {
             } else {
                 // All members ignore a change that is no longer possible.
                 let change = Change::decode(&entry.data).ok();
-                self.changes.extend(change.filter(|change| self.membership.apply(change)));
+                if let Some(change) = change.filter(|change| self.membership.apply(change)) {
+                    self.log_change(&change);
+                    self.changes.push(change);
+                }
                 Bytes::new()
             };
             committed.push(Committed { index: self.applied, term: self.applied_term, data });

@@ -42,7 +42,7 @@ impl Identity {
     }
 }
 
-/// The owner of the directory; None if it has none yet.
+/// Reads the identity of the directory; None if it has none yet.
 pub fn read(disk: &dyn Disk) -> Result<Option<Identity>, OpenError> {
     let file = match disk.open(FILE) {
         Ok(file) => file,

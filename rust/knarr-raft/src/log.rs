@@ -51,12 +51,12 @@ pub(crate) struct Entry {
 }
 
 const SEGMENT: u8 = 1;
-const HARD: u8 = 2;
+const HARD_STATE: u8 = 2;
 const ENTRY: u8 = 3;
 /// The log continues after a snapshot from another member; the entries before this record no longer count.
 const RESTART: u8 = 4;
 /// The incarnation of this member that wrote the following records.
-const LIFE: u8 = 5;
+const INCARNATION: u8 = 5;
 
 const SPARE: &str = "spare.seg";
 /// The temporary file of the thread that appends, if there is no spare segment.
@@ -79,7 +79,7 @@ pub(crate) struct Log {
     /// The number of the next batch.
     batch: u64,
     segments: Vec<Segment>,
-    /// As stored on the disk.
+    /// The hard state that is on the disk.
     pub hard: Hard,
     /// The number of this incarnation; numbers increase, with gaps.
     pub life: u64,
@@ -93,7 +93,7 @@ pub(crate) struct Log {
 #[derive(Debug, Default)]
 pub(crate) struct Recovered {
     pub hard: Hard,
-    /// In order, without gaps.
+    /// The entries, in order and without gaps.
     pub entries: Vec<Entry>,
 }
 
@@ -131,8 +131,7 @@ fn create(disk: &dyn Disk, name: &str, size: u64) -> Result<(), DiskError> {
     created.map(|_| ())
 }
 
-/// Makes sure that a zero-filled file for the next segment exists. This takes as long as writing it, so call it where
-/// nobody waits.
+/// Makes sure that a zero-filled file for the next segment exists. Writing it is slow, so call this in the background.
 pub(crate) fn prepare_spare(disk: &dyn Disk, size: u64) -> Result<(), DiskError> {
     let names = disk.list()?;
     if names.iter().any(|name| name == SPARE) {
@@ -230,7 +229,7 @@ impl Log {
         if self.offset == 0 {
             put_number(&mut payload, SEGMENT, self.size);
         }
-        put_number(&mut payload, LIFE, self.life);
+        put_number(&mut payload, INCARNATION, self.life);
         put_hard(&mut payload, hard);
         if std::mem::take(&mut self.restarts) {
             payload.push(RESTART);
@@ -272,7 +271,7 @@ impl Log {
     pub fn begin_segment(&mut self, hard: Hard) -> Result<Option<u32>, DiskError> {
         if self.offset > 0 {
             match self.roll(0) {
-                // After a later step, the segment would exist already.
+                // Only this first step may fail safely, because the segment does not exist yet.
                 Err(error) if error.kind == DiskErrorKind::Full && error.file == NEW => return Ok(None),
                 rolled => rolled?,
             }
@@ -321,7 +320,7 @@ fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
 }
 
 fn put_hard(out: &mut Vec<u8>, hard: Hard) {
-    out.push(HARD);
+    out.push(HARD_STATE);
     for number in [hard.term, hard.vote, hard.commit] {
         out.extend(number.to_le_bytes());
     }
@@ -337,7 +336,7 @@ fn put_entry(out: &mut Vec<u8>, entry: &Entry) {
 }
 
 /// The end of a segment's batches.
-struct End {
+struct SegmentEnd {
     offset: usize,
     /// Sectors to be wiped.
     torn: Option<std::ops::Range<usize>>,
@@ -357,7 +356,7 @@ struct Recovery {
 }
 
 impl Recovery {
-    fn segment(&mut self, name: &str, number: u32, bytes: &[u8]) -> Result<End, OpenError> {
+    fn segment(&mut self, name: &str, number: u32, bytes: &[u8]) -> Result<SegmentEnd, OpenError> {
         self.last_index_of_segment = 0;
         let damaged = |offset: usize, what: &'static str| OpenError::Damaged {
             file: name.to_owned(),
@@ -398,7 +397,7 @@ impl Recovery {
                     }
                 }
             }
-            self.records(&payload, bytes.len(), offset == 0).map_err(|what| damaged(offset, what))?;
+            self.read_records(&payload, bytes.len(), offset == 0).map_err(|what| damaged(offset, what))?;
             self.batch = self.batch.map(|batch| batch + 1);
             offset = at;
         }
@@ -420,11 +419,11 @@ impl Recovery {
         if torn.is_some() && self.torn.is_none() {
             self.torn = Some((name.to_owned(), offset as u64));
         }
-        Ok(End { offset, torn })
+        Ok(SegmentEnd { offset, torn })
     }
 
     /// Processes the records of one complete batch.
-    fn records(&mut self, mut payload: &[u8], file_bytes: usize, first: bool) -> Result<(), &'static str> {
+    fn read_records(&mut self, mut payload: &[u8], file_bytes: usize, first: bool) -> Result<(), &'static str> {
         const SHORT: &str = "a record is cut short, or has an impossible number";
         let mut has_size = false;
         while let Some((kind, rest)) = payload.split_first() {
@@ -432,15 +431,15 @@ impl Recovery {
             match *kind {
                 SEGMENT => {
                     has_size = true;
-                    if number(&mut payload).ok_or(SHORT)? != file_bytes as u64 {
+                    if take_number(&mut payload).ok_or(SHORT)? != file_bytes as u64 {
                         return Err("the file's length has changed");
                     }
                 }
-                HARD => {
-                    let mut next = || number(&mut payload).ok_or(SHORT);
+                HARD_STATE => {
+                    let mut next = || take_number(&mut payload).ok_or(SHORT);
                     self.hard = Hard { term: next()?, vote: next()?, commit: next()? };
                 }
-                LIFE => self.life = number(&mut payload).ok_or(SHORT)?,
+                INCARNATION => self.life = take_number(&mut payload).ok_or(SHORT)?,
                 RESTART => {
                     self.entries.clear();
                     self.last_index_of_segment = 0;
@@ -448,11 +447,12 @@ impl Recovery {
                 ENTRY => {
                     let (kind, rest) = payload.split_first().ok_or(SHORT)?;
                     payload = rest;
-                    let (index, term) = (number(&mut payload).ok_or(SHORT)?, number(&mut payload).ok_or(SHORT)?);
+                    let (index, term) =
+                        (take_number(&mut payload).ok_or(SHORT)?, take_number(&mut payload).ok_or(SHORT)?);
                     let (length, rest) = payload.split_first_chunk::<4>().ok_or(SHORT)?;
                     let (data, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize).ok_or(SHORT)?;
                     payload = rest;
-                    self.entry(Entry { index, term, kind: *kind, data: Bytes::copy_from_slice(data) })?;
+                    self.add_entry(Entry { index, term, kind: *kind, data: Bytes::copy_from_slice(data) })?;
                 }
                 _ => return Err("a record of an unknown kind: written by a newer version?"),
             }
@@ -462,7 +462,7 @@ impl Recovery {
 
     /// A later entry replaces those at and after its index, because a new leader has overwritten them. Those may be all
     /// entries here, if the segment before them is covered by a snapshot and was removed.
-    fn entry(&mut self, entry: Entry) -> Result<(), &'static str> {
+    fn add_entry(&mut self, entry: Entry) -> Result<(), &'static str> {
         if let Some(first) = self.entries.first().map(|first| first.index) {
             if entry.index > first + self.entries.len() as u64 {
                 return Err("an entry is missing");
@@ -475,7 +475,7 @@ impl Recovery {
     }
 }
 
-fn number(payload: &mut &[u8]) -> Option<u64> {
+fn take_number(payload: &mut &[u8]) -> Option<u64> {
     let (bytes, rest) = payload.split_first_chunk::<8>()?;
     *payload = rest;
     Some(u64::from_le_bytes(*bytes)).filter(|number| *number <= NUMBER_MAX)

@@ -3,7 +3,18 @@
 
 use knarr_base::MemberId;
 
-use crate::message::Change;
+/// A change of members, as stored in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A new member, which does not vote until it is promoted.
+    Add(Member),
+    /// A learner becomes a voter.
+    Promote(MemberId),
+    /// A voter gets another name or address.
+    Describe(Member),
+    /// A member leaves permanently.
+    Remove(MemberId),
+}
 
 /// One member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,19 +67,18 @@ impl Membership {
         self.members.iter().all(|member| member.id == id)
     }
 
-    /// Those that vote.
     #[must_use]
     pub fn ids_of_voters(&self) -> Vec<MemberId> {
         self.ids(true).into_iter().map(MemberId).collect()
     }
 
-    /// The ids of the voters, or of the others.
+    /// The ids of the voters, or of the learners.
     pub(crate) fn ids(&self, voters: bool) -> Vec<u64> {
         self.members.iter().filter(|member| member.voter == voters).map(|member| member.id.0).collect()
     }
 
-    /// Applies a change. Returns false if it is not possible (any more), on which all members agree: the id or name is
-    /// taken, the member does not exist, or it is the last voter.
+    /// Applies a change. Returns false if the id or name is taken, the member does not exist, or it is the last voter.
+    /// All members reach the same result.
     pub(crate) fn apply(&mut self, change: &Change) -> bool {
         match change {
             Change::Add(member) => {

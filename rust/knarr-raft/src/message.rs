@@ -7,24 +7,17 @@ use knarr_base::{LogIndex, MemberId, Term};
 use prost::Message as _;
 use raft::eraftpb;
 
-use crate::membership::{Member, Membership};
-use crate::snapshot::Snapshot;
+use crate::membership::{Change, Member, Membership};
+use crate::metadata::Snapshot;
 
-/// The largest index, term or other counter that is accepted from a message or a file. No group reaches it, and counting on
-/// from it cannot overflow.
+/// The largest index, term or other counter that is accepted from a message or a file. No group reaches it, and
+/// counting on from it cannot overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
 /// The bytes are not a valid message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not a message of a member")]
 pub struct Malformed;
-
-impl std::fmt::Display for Malformed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("not a message of a member")
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Identifies caller and receiver; see proto/members.proto.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -159,21 +152,8 @@ struct WireChange {
     context: Bytes,
 }
 
-/// A change of members, as stored in the log.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
-    /// A new member, which does not vote until it is promoted.
-    Add(Member),
-    /// It votes from now on.
-    Promote(MemberId),
-    /// A voter gets another name or address.
-    Describe(Member),
-    /// It is gone for ever.
-    Remove(MemberId),
-}
-
 impl Change {
-    /// What Raft is told.
+    /// Converts the change to the Raft library's type.
     pub(crate) fn to_raft(&self) -> eraftpb::ConfChange {
         let (kind, id, context) = match self {
             Self::Add(member) => {
@@ -194,7 +174,7 @@ impl Change {
         let id = MemberId(change.member);
         let member = |voter| {
             let member = WireMember::decode(&*change.context).map_err(|_| Malformed)?;
-            Ok(Member { id, voter, ..of_wire_member(member) })
+            Ok(Member { id, voter, ..member_from_wire(member) })
         };
         match change.kind {
             0 if change.context.is_empty() => Ok(Self::Promote(id)),
@@ -210,7 +190,7 @@ fn wire_member(member: &Member) -> WireMember {
     WireMember { id: member.id.0, name: member.name.clone(), address: member.address.clone(), voter: member.voter }
 }
 
-fn of_wire_member(member: WireMember) -> Member {
+fn member_from_wire(member: WireMember) -> Member {
     Member { id: MemberId(member.id), name: member.name, address: member.address, voter: member.voter }
 }
 
@@ -222,13 +202,13 @@ fn wire_membership(membership: &Membership) -> WireMembership {
     }
 }
 
-fn of_wire_membership(membership: WireMembership) -> Result<Membership, Malformed> {
+fn membership_from_wire(membership: WireMembership) -> Result<Membership, Malformed> {
     let WireMembership { cluster, members, last } = membership;
     let ordered = members.is_sorted_by(|a, b| a.id < b.id) && members.iter().all(|one| (1..=last).contains(&one.id));
     if !ordered || last > NUMBER_MAX || !(members.is_empty() || members.iter().any(|member| member.voter)) {
         return Err(Malformed);
     }
-    Ok(Membership { cluster, members: members.into_iter().map(of_wire_member).collect(), last: MemberId(last) })
+    Ok(Membership { cluster, members: members.into_iter().map(member_from_wire).collect(), last: MemberId(last) })
 }
 
 fn wire_snapshot(snapshot: &Snapshot) -> WireSnapshot {
@@ -236,8 +216,8 @@ fn wire_snapshot(snapshot: &Snapshot) -> WireSnapshot {
     WireSnapshot { index: snapshot.index.0, term: snapshot.term.0, membership }
 }
 
-fn of_wire_snapshot(snapshot: WireSnapshot) -> Result<Snapshot, Malformed> {
-    let membership = of_wire_membership(snapshot.membership.ok_or(Malformed)?)?;
+fn snapshot_from_wire(snapshot: WireSnapshot) -> Result<Snapshot, Malformed> {
+    let membership = membership_from_wire(snapshot.membership.ok_or(Malformed)?)?;
     Ok(Snapshot { index: LogIndex(snapshot.index), term: Term(snapshot.term), membership })
 }
 
@@ -247,10 +227,10 @@ pub(crate) fn encode_snapshot(snapshot: &Snapshot) -> Vec<u8> {
 }
 
 pub(crate) fn decode_snapshot(bytes: &[u8]) -> Result<Snapshot, Malformed> {
-    of_wire_snapshot(WireSnapshot::decode(bytes).map_err(|_| Malformed)?)
+    snapshot_from_wire(WireSnapshot::decode(bytes).map_err(|_| Malformed)?)
 }
 
-/// A membership for a host that joins, and as stored in a directory with the member's own id.
+/// Encodes an identity, as it is stored in a directory and sent to a host that joins.
 pub(crate) fn encode_identity(id: MemberId, founders: &Membership) -> Vec<u8> {
     WireIdentity { id: id.0, founders: Some(wire_membership(founders)) }.encode_to_vec()
 }
@@ -260,7 +240,7 @@ pub(crate) fn decode_identity(bytes: &[u8]) -> Result<(MemberId, Membership), Ma
     if identity.id == raft::INVALID_ID {
         return Err(Malformed);
     }
-    Ok((MemberId(identity.id), of_wire_membership(identity.founders.ok_or(Malformed)?)?))
+    Ok((MemberId(identity.id), membership_from_wire(identity.founders.ok_or(Malformed)?)?))
 }
 
 /// Encodes a Raft message. `snapshot`: the metadata of the snapshot that it offers.
@@ -349,7 +329,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
         context: message.context,
         ..Default::default()
     };
-    Ok((decoded, message.snapshot.map(of_wire_snapshot).transpose()?))
+    Ok((decoded, message.snapshot.map(snapshot_from_wire).transpose()?))
 }
 
 /// Whether some member could have sent these terms and indexes.
@@ -357,7 +337,7 @@ fn has_possible_numbers(message: &Message, kind: eraftpb::MessageType) -> bool {
     use eraftpb::MessageType as Kind;
     let &Message { from, term, log_term, index, commit, reject_hint, request_snapshot, .. } = message;
     let forwarded = matches!(kind, Kind::MsgPropose | Kind::MsgReadIndex);
-    // Only the place before the first entry has no term, and terms never decrease along the log.
+    // Only index 0 has no term, and terms never decrease along the log.
     let terms = [log_term.max(1)].into_iter().chain(message.entries.iter().map(|entry| entry.term)).chain([term]);
     let appendable = (index == 0) == (log_term == 0) && terms.is_sorted();
     from != raft::INVALID_ID
@@ -474,7 +454,7 @@ mod tests {
     fn a_membership_that_raft_would_reject_is_malformed() {
         let decoded = |members: &[(u64, bool)]| {
             let members = members.iter().map(|&(id, voter)| WireMember { id, voter, ..WireMember::default() });
-            of_wire_membership(WireMembership { cluster: 1, members: members.collect(), last: 2 })
+            membership_from_wire(WireMembership { cluster: 1, members: members.collect(), last: 2 })
         };
         assert!(decoded(&[(1, true), (2, false)]).is_ok());
         for members in [&[(1, false)][..], &[(0, true)], &[(3, true)], &[(1, true), (1, false)]] {

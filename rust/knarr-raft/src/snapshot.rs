@@ -15,27 +15,17 @@ use crate::error::OpenError;
 use crate::log::{read_all, remove_leftover};
 use crate::membership::Membership;
 use crate::message;
+use crate::metadata::Snapshot;
 
 const MAGIC: &[u8; 8] = b"knarrsnp";
 const VERSION: u32 = 2;
 /// The old format with only one member: index, term and the voter's id. Still supported.
-const VERSION_OF_ONE: u32 = 1;
+const SINGLE_MEMBER_VERSION: u32 = 1;
 const TEMPORARY: &str = "snap.tmp";
 /// Snapshots received from other members: `incoming-<number>.tmp`.
 const INCOMING: &str = "incoming";
 /// How many bytes are collected before a write.
 const WRITE_BYTES: usize = 1 << 20;
-
-/// The metadata of a snapshot.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Snapshot {
-    /// The last entry it contains.
-    pub index: LogIndex,
-    /// That entry's term.
-    pub term: Term,
-    /// The members at that entry; empty in files from versions with only one member.
-    pub membership: Membership,
-}
 
 fn name(index: u64) -> String {
     format!("snap-{index:016x}.snap")
@@ -126,17 +116,17 @@ pub(crate) fn open_newest(disk: &dyn Disk, index: LogIndex) -> Result<Box<dyn Fi
 /// send theirs.
 pub struct Incoming {
     file: Box<dyn File>,
-    name: Temporary,
+    name: TemporaryFile,
     offset: u64,
 }
 
 /// A file that is deleted with this guard, unless it was renamed.
-struct Temporary {
+struct TemporaryFile {
     disk: Arc<dyn Disk>,
     name: Option<String>,
 }
 
-impl Drop for Temporary {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
             let _ = self.disk.remove(name); // or at the next start
@@ -145,13 +135,13 @@ impl Drop for Temporary {
 }
 
 impl Incoming {
-    /// Begins to receive.
+    /// Creates the temporary file.
     pub fn new(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let mut number = 0;
         loop {
             let name = format!("{INCOMING}-{number}.tmp");
             match disk.create(&name, 0) {
-                Ok(file) => return Ok(Self { file, name: Temporary { disk, name: Some(name) }, offset: 0 }),
+                Ok(file) => return Ok(Self { file, name: TemporaryFile { disk, name: Some(name) }, offset: 0 }),
                 Err(DiskError { kind: DiskErrorKind::Exists, .. }) => number += 1,
                 Err(error) => return Err(error),
             }
@@ -180,10 +170,10 @@ impl Incoming {
     }
 }
 
-/// A complete snapshot of another member on this member's disk, for [`crate::Group::receive`].
+/// A complete snapshot of another member on this member's disk, for [`crate::Group::receive_snapshot`].
 pub struct Received {
     pub(crate) loaded: Loaded,
-    name: Temporary,
+    name: TemporaryFile,
 }
 
 /// Makes a received snapshot this member's own.
@@ -212,7 +202,7 @@ pub fn read_file(disk: &dyn Disk, name: &str) -> Result<(Snapshot, Vec<Bytes>), 
     read(disk, name).map(|loaded| (loaded.snapshot, loaded.pages))
 }
 
-/// A snapshot that was read: its metadata, its pages, its size on disk and its file name.
+/// A verified snapshot file: its metadata, its pages and its size on disk.
 pub(crate) struct Loaded {
     pub snapshot: Snapshot,
     pub pages: Vec<Bytes>,
@@ -274,7 +264,7 @@ fn parse_head(head: &[u8]) -> Option<Snapshot> {
     if let Some(rest) = rest.strip_prefix(&VERSION.to_le_bytes()) {
         return message::decode_snapshot(rest).ok();
     }
-    let rest = rest.strip_prefix(&VERSION_OF_ONE.to_le_bytes())?;
+    let rest = rest.strip_prefix(&SINGLE_MEMBER_VERSION.to_le_bytes())?;
     let numbers: Vec<u64> =
         rest.chunks(8).map(|chunk| chunk.try_into().map(u64::from_le_bytes)).collect::<Result<_, _>>().ok()?;
     let (index, numbers) = numbers.split_first()?;

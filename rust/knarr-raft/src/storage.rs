@@ -11,7 +11,7 @@ use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 use crate::error::OpenError;
 use crate::log::{Entry, Hard};
 use crate::membership::Membership;
-use crate::snapshot::Snapshot;
+use crate::metadata::Snapshot;
 
 /// The end of the log. Applied entries that nobody needs are dropped; for Raft the log begins after them.
 pub(crate) struct Tail {

@@ -12,14 +12,15 @@ use parking_lot::{Condvar, Mutex};
 /// Maximum size of an incomplete watch event.
 const EVENT_BYTES_MAX: usize = 64 << 20;
 
-/// The kind's position in `SUBJECTS`, namespace, name. Pods are last, because the other objects are needed to judge them.
+/// The kind's position in `SUBJECTS`, the namespace and the name. Pods sort last, because scheduling them needs the
+/// other objects.
 type Key = (usize, Str, Str);
-type Pending = BTreeMap<Key, Option<Value>>;
+type PendingChanges = BTreeMap<Key, Option<Value>>;
 
 #[derive(Default)]
 struct State {
     /// None: the object was deleted.
-    pending: Pending,
+    pending: PendingChanges,
     /// The number of kinds whose first list is complete.
     listed: usize,
     woken: bool,
@@ -61,7 +62,7 @@ impl Inbox {
     }
 
     /// The changes since the last call. Waits for up to `limit` if there are none.
-    pub fn take(&self, limit: Duration) -> Pending {
+    pub fn take(&self, limit: Duration) -> PendingChanges {
         let mut state = self.state.lock();
         let idle = |state: &mut State| state.pending.is_empty() && !state.woken && !state.stopped;
         self.changed.wait_while_for(&mut state, idle, limit);
@@ -79,11 +80,11 @@ impl Inbox {
 pub struct Listing {
     kind: usize,
     inbox: Arc<Inbox>,
-    known: Mutex<Known>,
+    known: Mutex<ListState>,
 }
 
 #[derive(Default)]
-struct Known {
+struct ListState {
     objects: BTreeSet<Key>,
     /// The objects of the list that is being read.
     listing: BTreeSet<Key>,
@@ -104,7 +105,7 @@ impl Listing {
     }
 
     /// Processes one event. Returns its revision.
-    fn event(&self, known: &mut Known, line: &[u8]) -> Result<u64, Error> {
+    fn handle_event(&self, known: &mut ListState, line: &[u8]) -> Result<u64, Error> {
         let mut event = parse(line)?;
         let object = event.remove_path(&["object"]).unwrap_or(Value::Null);
         let revision = object.str_at(&["metadata", "resourceVersion"]).parse().unwrap_or(0);
@@ -172,7 +173,7 @@ impl Receiver for Listing {
         }
         known.rest = text.split_off(end);
         let lines = text.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        lines.map(|line| self.event(known, line)).try_fold(0, |newest, revision| Ok(revision?.max(newest)))
+        lines.map(|line| self.handle_event(known, line)).try_fold(0, |newest, revision| Ok(revision?.max(newest)))
     }
 }
 
@@ -180,7 +181,7 @@ impl Receiver for Listing {
 mod tests {
     use super::*;
 
-    fn names(pending: &Pending) -> Vec<(&str, bool)> {
+    fn names(pending: &PendingChanges) -> Vec<(&str, bool)> {
         pending.iter().map(|((.., name), object)| (name.as_str(), object.is_some())).collect()
     }
 

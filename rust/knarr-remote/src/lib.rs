@@ -1,8 +1,8 @@
 //! The scheduler for any Kubernetes API server, over HTTP.
 //!
 //! Knows: which requests carry out the scheduler's writes, and how to follow all objects that it reads. Does not know:
-//! how to choose a node (`knarr-scheduler`), when to write what (`knarr-io/src/scheduler/`), or how requests are retried
-//! (`knarr-client`).
+//! how to choose a node (`knarr-scheduler`), when to write what (`knarr-io/src/scheduler/`), or how requests are
+//! retried (`knarr-client`).
 //!
 //! ```text
 //!   list, watch --> inbox.rs (newest change of each object) --> Driver --> Remote --> POST binding, PATCH status, ...
@@ -26,6 +26,7 @@ use knarr_value::{Map, Str, Value, json};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
+use tracing::warn;
 
 use inbox::{Inbox, Listing};
 
@@ -35,7 +36,7 @@ const BINDINGS_MAX: usize = 100;
 const PAGE: usize = 500;
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a server that cannot be reached is asked again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const JSON: &str = "application/json";
 /// A Lease decides who leads, so terms have no number here.
 const TERM: Term = Term(1);
@@ -51,8 +52,7 @@ pub struct Remote {
 
 impl Remote {
     pub fn new(client: Client, runtime: Handle) -> Self {
-        let (inbox, leads, watches) = (Arc::default(), AtomicBool::new(false), Mutex::default());
-        Remote { client, runtime, inbox, leads, watches }
+        Remote { client, runtime, inbox: Arc::default(), leads: AtomicBool::new(false), watches: Mutex::default() }
     }
 
     /// Begin or stop placing pods.
@@ -63,13 +63,16 @@ impl Remote {
 
     /// Whether the server has a kind. Waits until it responds.
     fn serves(&self, path: &str) -> bool {
+        let mut logged = false;
         while !self.inbox.is_stopped() {
             let asked = call(Method::GET, format!("{path}?limit=1"), None, JSON);
             match self.runtime.block_on(self.client.request(&asked)) {
                 Ok(answer) => return answer.code != 404,
-                Err(error) => eprintln!("knarr: scheduler: {error}"),
+                Err(_) if logged => {}
+                Err(error) => warn!(%error, "the scheduler cannot reach the API server, retrying"),
             }
-            std::thread::sleep(RETRY);
+            logged = true;
+            std::thread::sleep(RETRY_PAUSE);
         }
         false
     }
@@ -85,16 +88,23 @@ impl Drop for Remote {
     }
 }
 
-/// Says why a watch failed.
-struct Log(&'static str);
+/// Logs the first of a watch's consecutive failures.
+struct FailureLog {
+    resource: &'static str,
+    failing: AtomicBool,
+}
 
-impl Observer for Log {
-    fn changed(&self) {}
+impl Observer for FailureLog {
+    fn changed(&self) {
+        self.failing.store(false, Ordering::Relaxed);
+    }
 
     fn synced(&self) {}
 
     fn failed(&self, why: &str) {
-        eprintln!("knarr: scheduler: the watch of {} failed, retrying: {why}", self.0);
+        if !self.failing.swap(true, Ordering::Relaxed) {
+            warn!(resource = self.resource, error = why, "the scheduler's watch failed, retrying");
+        }
     }
 }
 
@@ -118,7 +128,8 @@ impl Cluster for Remote {
                 page: PAGE,
             };
             let (client, listing) = (self.client.clone(), Arc::new(Listing::new(at, self.inbox.clone())));
-            let watch = async move { client.follow(follow, listing, Arc::new(Log(plural))).await };
+            let log = Arc::new(FailureLog { resource: plural, failing: false.into() });
+            let watch = async move { client.follow(follow, listing, log).await };
             self.watches.lock().push(self.runtime.spawn(watch).abort_handle());
             lists += 1;
         }
@@ -153,7 +164,7 @@ impl Cluster for Remote {
         Box::pin(async move {
             let sent = stream::iter(calls).map(|call| {
                 let client = client.clone();
-                async move { succeeds(&client, &call).await }
+                async move { send(&client, &call).await }
             });
             sent.buffered(BINDINGS_MAX).collect().await
         })
@@ -161,11 +172,11 @@ impl Cluster for Remote {
 
     fn write(&self, _term: Term, write: Write) -> BoxFuture<bool> {
         let (client, call) = (self.client.clone(), request(write));
-        Box::pin(async move { succeeds(&client, &call).await })
+        Box::pin(async move { send(&client, &call).await })
     }
 }
 
-async fn succeeds(client: &Client, call: &Call) -> bool {
+async fn send(client: &Client, call: &Call) -> bool {
     client.request(call).await.is_ok_and(|answer| answer.code < 300)
 }
 
@@ -192,7 +203,7 @@ fn request(write: Write) -> Call {
     }
 }
 
-/// namespace: empty for all of them.
+/// The path of a collection. An empty namespace means all namespaces.
 fn path(group: &str, namespace: &str, plural: &str) -> String {
     let root = if group.is_empty() { "/api/v1".to_owned() } else { format!("/apis/{group}/v1") };
     if namespace.is_empty() { format!("{root}/{plural}") } else { format!("{root}/namespaces/{namespace}/{plural}") }

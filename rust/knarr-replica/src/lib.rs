@@ -13,8 +13,8 @@ mod replica;
 pub use recovery::{found, recover};
 pub use replica::{Fatal, MemberStatus, OpenError, Options, Output, Replica};
 
-/// The highest feature level that this build understands. What is written to the log or a snapshot in a new way waits until all
-/// members report the level that brought it.
+/// The highest feature level that this build understands. A new format is not written to the log or to a snapshot until
+/// all members report the level that introduced it.
 ///
 /// | level | brought                                                                                          |
 /// | ---   | ---                                                                                              |

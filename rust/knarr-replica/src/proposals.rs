@@ -10,10 +10,10 @@ use knarr_base::{MemberId, Term};
 use knarr_raft::Group;
 use knarr_store::{Batch, ProposalId, StoreError};
 
-struct Waiting<R> {
-    /// Empty if it is never sent again: a single member that leads loses nothing.
+struct PendingProposal<R> {
+    /// The encoded command, for resending. A single member never resends, and leaves it empty.
     command: Vec<u8>,
-    /// The size of a command that its proposer counts until it is settled; None: the member's own.
+    /// The bytes that count against the queue's limit; None for the member's own commands.
     bytes: Option<usize>,
     /// None: nobody is waiting (compaction, expiry).
     reply: Option<R>,
@@ -35,24 +35,34 @@ pub(crate) struct Proposals<R> {
     /// The last assigned sequence number.
     sequence: u64,
     /// Ordered by sequence number, without gaps, up to `sequence`; None: settled.
-    waiting: VecDeque<Option<Waiting<R>>>,
+    waiting: VecDeque<Option<PendingProposal<R>>>,
     /// The entry that is being filled.
     batch: Option<Batch>,
-    /// The leader and term for which the waiting ones were proposed.
+    /// The term and leader to which the pending proposals were sent.
     leader: Option<(Term, MemberId)>,
-    /// When the waiting ones were last proposed, or the oldest of them got a result.
-    moved: u64,
+    /// The tick at which the pending proposals were last sent, or the oldest of them was applied.
+    progressed_at: u64,
     /// The number of entries so far.
     pub entries: u64,
-    /// Settled since the last call, for the limit on waiting commands.
+    /// The number and size of the commands that were settled since the last [`Proposals::take_completions`].
     count: usize,
     bytes: usize,
 }
 
 impl<R> Proposals<R> {
     pub fn new(member: MemberId, incarnation: u64) -> Self {
-        let (waiting, batch, leader) = (VecDeque::new(), None, None);
-        Self { member, incarnation, sequence: 0, waiting, batch, leader, moved: 0, entries: 0, count: 0, bytes: 0 }
+        Self {
+            member,
+            incarnation,
+            sequence: 0,
+            waiting: VecDeque::new(),
+            batch: None,
+            leader: None,
+            progressed_at: 0,
+            entries: 0,
+            count: 0,
+            bytes: 0,
+        }
     }
 
     /// Whether a batch comes from this incarnation of this member.
@@ -67,15 +77,15 @@ impl<R> Proposals<R> {
 
     /// The range of sequence numbers from the oldest unsettled one.
     pub fn waiting(&self) -> impl Iterator<Item = u64> + use<R> {
-        self.first()..=self.sequence
+        self.first_sequence()..=self.sequence
     }
 
-    fn first(&self) -> u64 {
+    fn first_sequence(&self) -> u64 {
         self.sequence + 1 - self.waiting.len() as u64
     }
 
     fn push(&mut self, group: &mut Group, sequence: u64, command: &[u8]) -> bool {
-        let floor = self.first();
+        let floor = self.first_sequence();
         let open = self.batch.get_or_insert_with(|| Batch::new(self.member, self.incarnation, floor));
         open.push(sequence, command);
         open.len() < ENTRY_BYTES_MAX || self.flush(group)
@@ -109,10 +119,10 @@ impl<R> Proposals<R> {
         let alone = group.membership().is_alone(self.member);
         if self.waiting.is_empty() {
             self.leader = leader_of(group);
-            self.moved = now;
+            self.progressed_at = now;
         }
         let known = self.leader.is_some() && self.leader == leader_of(group);
-        self.waiting.push_back(Some(Waiting { command: Vec::new(), bytes, reply, since: now, sent: known }));
+        self.waiting.push_back(Some(PendingProposal { command: Vec::new(), bytes, reply, since: now, sent: known }));
         if known {
             self.push(group, sequence, &command);
         }
@@ -126,15 +136,15 @@ impl<R> Proposals<R> {
     /// Proposes again what may have been lost because of a new leader, or on the way to the leader.
     pub fn repeat(&mut self, group: &mut Group, now: u64) {
         let leader = leader_of(group);
-        let lost = !group.leads() && now - self.moved >= RETRY_TICKS;
+        let lost = !group.leads() && now - self.progressed_at >= RETRY_TICKS;
         if self.waiting.is_empty() || leader.is_none() || leader == self.leader && !lost {
             return;
         }
         self.batch = None;
         self.leader = leader;
-        self.moved = now;
+        self.progressed_at = now;
         let mut waiting = std::mem::take(&mut self.waiting);
-        // `first` is a position in the waiting ones, so put them back before anything is proposed.
+        // `push` reads the queue's length, so the queue is put back before anything is proposed.
         let first = self.sequence + 1 - waiting.len() as u64;
         let commands: Vec<(u64, Vec<u8>)> = waiting
             .iter_mut()
@@ -159,9 +169,9 @@ impl<R> Proposals<R> {
 
     /// A proposal was applied. Returns its caller, if one is still waiting.
     pub fn applied(&mut self, now: u64, sequence: u64) -> Option<R> {
-        let at = usize::try_from(sequence.checked_sub(self.first())?).ok()?;
+        let at = usize::try_from(sequence.checked_sub(self.first_sequence())?).ok()?;
         if at == 0 {
-            self.moved = now;
+            self.progressed_at = now;
         }
         let waiting = self.waiting.get_mut(at)?.take()?;
         self.settle(waiting.bytes);
@@ -190,7 +200,6 @@ impl<R> Proposals<R> {
         Settled { answers, count: std::mem::take(&mut self.count), bytes: std::mem::take(&mut self.bytes) }
     }
 
-    /// Whether anything is waiting for the leader.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }

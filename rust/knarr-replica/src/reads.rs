@@ -8,40 +8,58 @@ use knarr_raft::Group;
 use knarr_store::StoreError;
 
 /// Ticks after which an unanswered request is repeated, because a new leader does not respond yet.
-const AGAIN_TICKS: u64 = 2;
+const RESEND_TICKS: u64 = 2;
 
-struct Asked<R> {
-    /// Any response to a request from `first` on is sufficient, because all of them were sent after these reads began.
-    first: u64,
-    at: u64,
-    reads: Vec<(R, u64)>,
+struct PendingRead<R> {
+    reply: R,
+    arrived_at: u64,
+}
+
+impl<R> PendingRead<R> {
+    fn is_expired(&self, now: u64) -> bool {
+        now - self.arrived_at >= PATIENCE_TICKS_MAX
+    }
+}
+
+/// Reads whose ReadIndex request is in flight.
+struct UnconfirmedBatch<R> {
+    /// A response to this request or a later one confirms the batch, because they were all sent after its reads began.
+    first_context: u64,
+    sent_at: u64,
+    reads: Vec<PendingRead<R>>,
+}
+
+/// Reads that wait until the log is applied up to `index`.
+struct ConfirmedBatch<R> {
+    index: LogIndex,
+    reads: Vec<PendingRead<R>>,
 }
 
 pub(crate) struct Reads<R> {
-    /// Waiting for the next request, each with the tick of its arrival.
-    next: Vec<(R, u64)>,
-    asked: Option<Asked<R>>,
-    /// Answered by the leader, and waiting for entries up to the index to be applied.
-    answered: Vec<(LogIndex, Vec<(R, u64)>)>,
+    /// The reads that wait for the next request.
+    queued: Vec<PendingRead<R>>,
+    unconfirmed: Option<UnconfirmedBatch<R>>,
+    confirmed: Vec<ConfirmedBatch<R>>,
+    /// The number of the last request.
     context: u64,
 }
 
 impl<R> Reads<R> {
     pub fn new() -> Self {
-        Self { next: Vec::new(), asked: None, answered: Vec::new(), context: 0 }
+        Self { queued: Vec::new(), unconfirmed: None, confirmed: Vec::new(), context: 0 }
     }
 
     pub fn add(&mut self, now: u64, reply: R) {
-        self.next.push((reply, now));
+        self.queued.push(PendingRead { reply, arrived_at: now });
     }
 
-    /// Sends a request if one is due.
-    pub fn ask(&mut self, group: &mut Group, now: u64) {
-        match &mut self.asked {
-            Some(asked) if now - asked.at >= AGAIN_TICKS => asked.at = now,
-            None if !self.next.is_empty() => {
-                let reads = std::mem::take(&mut self.next);
-                self.asked = Some(Asked { first: self.context + 1, at: now, reads });
+    /// Sends a ReadIndex request if one is due.
+    pub fn send_request(&mut self, group: &mut Group, now: u64) {
+        match &mut self.unconfirmed {
+            Some(batch) if now - batch.sent_at >= RESEND_TICKS => batch.sent_at = now,
+            None if !self.queued.is_empty() => {
+                let reads = std::mem::take(&mut self.queued);
+                self.unconfirmed = Some(UnconfirmedBatch { first_context: self.context + 1, sent_at: now, reads });
             }
             _ => return,
         }
@@ -49,43 +67,34 @@ impl<R> Reads<R> {
         group.read(self.context);
     }
 
-    /// The leader has responded to a request.
-    pub fn answer(&mut self, context: u64, index: LogIndex) {
-        if let Some(asked) = self.asked.take_if(|asked| context >= asked.first) {
-            self.answered.push((index, asked.reads));
+    /// Records the leader's response to a request.
+    pub fn confirm(&mut self, context: u64, index: LogIndex) {
+        if let Some(batch) = self.unconfirmed.take_if(|batch| context >= batch.first_context) {
+            self.confirmed.push(ConfirmedBatch { index, reads: batch.reads });
         }
     }
 
-    /// The reads that may be answered now that everything up to `applied` is applied, and those that timed out.
-    pub fn ready(&mut self, applied: LogIndex, now: u64) -> Vec<(R, Result<(), StoreError>)> {
-        let mut out = Vec::new();
-        self.answered.retain_mut(|(index, reads)| {
-            let ready = *index <= applied;
-            if ready {
-                out.extend(reads.drain(..).map(|(reply, _)| (reply, Ok(()))));
-            }
-            !ready
-        });
-        // Answered reads can time out too, because a member that was cut off receives no further entries.
-        for (_, reads) in &mut self.answered {
-            let late = reads.extract_if(.., |(_, since)| now - *since >= PATIENCE_TICKS_MAX);
-            out.extend(late.map(|(reply, _)| (reply, Err(StoreError::NoLeader))));
+    /// Removes and returns the reads that may be answered at `applied`, and those that timed out.
+    pub fn take_finished(&mut self, applied: LogIndex, now: u64) -> Vec<(R, Result<(), StoreError>)> {
+        let ready = self.confirmed.extract_if(.., |batch| batch.index <= applied);
+        let mut out: Vec<_> = ready.flat_map(|batch| batch.reads).map(|read| (read.reply, Ok(()))).collect();
+        let time_out = |read: PendingRead<R>| (read.reply, Err(StoreError::NoLeader));
+        // Confirmed reads can time out too, because a member that was cut off receives no further entries.
+        for batch in &mut self.confirmed {
+            out.extend(batch.reads.extract_if(.., |read| read.is_expired(now)).map(time_out));
         }
-        self.answered.retain(|(_, reads)| !reads.is_empty());
-        let waits = self.next.first().into_iter().chain(self.asked.iter().flat_map(|asked| asked.reads.first()));
-        if waits.into_iter().any(|(_, since)| now - since >= PATIENCE_TICKS_MAX) {
-            let asked = self.asked.take().map(|asked| asked.reads).unwrap_or_default();
-            let waited = |(_, since): &(R, u64)| now - since >= PATIENCE_TICKS_MAX;
-            let (late, rest): (Vec<_>, Vec<_>) =
-                asked.into_iter().chain(std::mem::take(&mut self.next)).partition(waited);
-            self.next = rest;
-            out.extend(late.into_iter().map(|(reply, _)| (reply, Err(StoreError::NoLeader))));
+        self.confirmed.retain(|batch| !batch.reads.is_empty());
+        let oldest_sent = self.unconfirmed.as_ref().and_then(|batch| batch.reads.first());
+        if self.queued.first().into_iter().chain(oldest_sent).any(|read| read.is_expired(now)) {
+            let mut reads = self.unconfirmed.take().map(|batch| batch.reads).unwrap_or_default();
+            reads.append(&mut self.queued);
+            out.extend(reads.extract_if(.., |read| read.is_expired(now)).map(time_out));
+            self.queued = reads;
         }
         out
     }
 
-    /// Whether any read is waiting for a leader.
     pub fn is_empty(&self) -> bool {
-        self.next.is_empty() && self.asked.is_none() && self.answered.is_empty()
+        self.queued.is_empty() && self.unconfirmed.is_none() && self.confirmed.is_empty()
     }
 }

@@ -6,10 +6,9 @@
 //! messages, ticks --------/                          \--> messages to the others
 //! ```
 //!
-//! Its driver calls [`Replica::work`] after each batch of inputs, and carries out the returned [`Output`].
+//! Its driver calls [`Replica::process_ready`] after each batch of inputs, and carries out the returned [`Output`].
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,6 +19,7 @@ use knarr_base::limits::{
 use knarr_base::{Disk, LogIndex, MemberId, Net, Rng};
 use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, Received, Snapshot};
 use knarr_store::{Answer, Command, Machine, Pin, Spread, Standing, StoreError, encode_command, one_by_one};
+use tracing::info;
 
 use crate::LEVEL;
 use crate::proposals::Proposals;
@@ -33,7 +33,7 @@ pub struct Options {
     pub snapshot_log_bytes_min: u64,
     /// The highest feature level that this build supports.
     pub level: u32,
-    /// How a snapshot's pages are unpacked.
+    /// Runs the jobs that unpack a snapshot's pages.
     pub spread: Spread,
 }
 
@@ -49,62 +49,35 @@ impl Default for Options {
 }
 
 /// Why a member cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// The files are damaged, or there was a disk error.
-    Log(knarr_raft::OpenError),
+    #[error(transparent)]
+    Log(#[from] knarr_raft::OpenError),
     /// The checksums are right, but the contents are invalid.
+    #[error("{0}: was it written by a newer version?")]
     Malformed(knarr_store::Malformed),
     /// The members have agreed on a feature level that this build does not support.
+    #[error("the data is of feature level {level}, this version supports up to {known}: start the newer version again")]
     Newer { level: u32, known: u32 },
-}
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Log(error) => error.fmt(f),
-            Self::Malformed(error) => write!(f, "{error}: was it written by a newer version?"),
-            Self::Newer { level, known } => write!(
-                f,
-                "the data is of feature level {level}, this version supports up to {known}: start the newer version again"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for OpenError {}
-
-impl From<knarr_raft::OpenError> for OpenError {
-    fn from(error: knarr_raft::OpenError) -> Self {
-        Self::Log(error)
-    }
 }
 
 /// The member must stop; opening it again restores it from its log.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// The disk failed.
+    #[error(transparent)]
     Disk(LogError),
     /// An entry or a snapshot is invalid.
+    #[error("the log is inconsistent: {0}")]
     Malformed(knarr_store::Malformed),
     /// The other members have agreed on a level that this build does not support.
+    #[error("{}", OpenError::Newer { level: *.level, known: *.known })]
     Newer { level: u32, known: u32 },
 }
 
-impl fmt::Display for Fatal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Disk(error) => error.fmt(f),
-            Self::Malformed(error) => write!(f, "the log is inconsistent: {error}"),
-            Self::Newer { level, known } => OpenError::Newer { level: *level, known: *known }.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for Fatal {}
-
-/// The results of [`Replica::work`] for its driver.
+/// The results of [`Replica::process_ready`] for its driver.
 pub struct Output<R> {
     /// Callers and their results. That of a read is [`Answer::Done`].
     pub answers: Vec<(R, Result<Answer, StoreError>)>,
@@ -112,8 +85,7 @@ pub struct Output<R> {
     pub settled: (usize, usize),
     /// Whether entries were applied.
     pub applied: bool,
-    /// The state was replaced by another member's, and the history did not reach back to what the sinks know: they must
-    /// start over.
+    /// A snapshot replaced the state, and its history lacks changes that the sinks have not seen. They must start over.
     pub gap: bool,
 }
 
@@ -128,12 +100,12 @@ pub struct MemberStatus {
     pub lag: Option<u64>,
 }
 
-/// After a start, or a long time without a leader, a member may lack much. Until it has applied that, its reads and
-/// writes would wait, so clients are better off with another member.
+/// A member may lag far behind after a start or a long time without a leader. It does not serve until it has caught up,
+/// so that clients use another member instead of waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum CatchingUp {
+enum CatchUp {
     Due,
-    Asked,
+    Requested,
     Done,
 }
 
@@ -143,24 +115,26 @@ pub struct Replica<R> {
     machine: Arc<Machine>,
     options: Options,
     proposals: Proposals<R>,
-    /// None: this member's own, to learn when it has caught up.
+    /// A read without a caller is this member's own. It completes when the member has caught up.
     reads: Reads<Option<R>>,
-    catching_up: CatchingUp,
+    catching_up: CatchUp,
     /// The last tick with a known leader.
-    led_at: u64,
+    leader_seen_at: u64,
     ticks: u64,
     /// When this member starts an election, after the leader has closed its connection.
-    stands_at: Option<u64>,
+    campaign_at: Option<u64>,
     /// The feature levels that the members have reported.
     levels: BTreeMap<MemberId, u32>,
-    /// The snapshot that is being written, and the size of the last one.
+    /// Whether a snapshot is being written.
     writing: bool,
+    /// The size of the last snapshot.
     snapshot_bytes: u64,
-    /// Bytes proposed since the last call of `work`.
+    /// Bytes proposed since the last call of `process_ready`.
     unsynced: usize,
 }
 
-/// The state in the pages of the snapshot at `index`. Errors: they are invalid, or of another snapshot.
+/// Restores the state from the pages of the snapshot at `index`. Errors: they are invalid or belong to another
+/// snapshot.
 pub(crate) fn restore(pages: &[Bytes], index: LogIndex, spread: Spread) -> Result<Machine, knarr_store::Malformed> {
     let machine = Machine::restore(pages, spread)?;
     if machine.applied() == index { Ok(machine) } else { Err(knarr_store::Malformed("snapshot: index")) }
@@ -187,10 +161,10 @@ impl<R> Replica<R> {
             options,
             proposals: Proposals::new(member, 0),
             reads: Reads::new(),
-            catching_up: CatchingUp::Due,
-            led_at: 0,
+            catching_up: CatchUp::Due,
+            leader_seen_at: 0,
             ticks: 0,
-            stands_at: None,
+            campaign_at: None,
             levels: BTreeMap::new(),
             writing: false,
             snapshot_bytes: started.snapshot_bytes,
@@ -225,7 +199,7 @@ impl<R> Replica<R> {
         &self.machine
     }
 
-    /// The group's member, for things that concern only Raft.
+    /// The underlying Raft member.
     #[must_use]
     pub fn group(&self) -> &Group {
         &self.group
@@ -243,8 +217,8 @@ impl<R> Replica<R> {
         self.proposals.entries
     }
 
-    /// Adds an encoded command. Returns whether there is now so much that [`Replica::work`] should be called before
-    /// adding more.
+    /// Adds an encoded command. Returns whether there is now so much that [`Replica::process_ready`] should be called
+    /// before adding more.
     #[must_use]
     pub fn submit(&mut self, command: Vec<u8>, reply: Option<R>) -> bool {
         self.unsynced += command.len();
@@ -267,7 +241,7 @@ impl<R> Replica<R> {
         self.group.receive(message, received)
     }
 
-    /// A member reported its highest feature level.
+    /// Records the highest feature level that a member supports.
     pub fn heard_level(&mut self, member: MemberId, level: u32) {
         self.levels.insert(member, level);
     }
@@ -279,7 +253,7 @@ impl<R> Replica<R> {
             return;
         }
         self.group.leader_lost();
-        self.stand_in(1 + self.rank(member) * STAGGER_TICKS);
+        self.schedule_campaign(1 + self.rank(member) * STAGGER_TICKS);
     }
 
     /// This member's position among the remaining voters.
@@ -289,17 +263,16 @@ impl<R> Replica<R> {
         before.take_while(|member| member.id < me).count() as u64
     }
 
-    fn stand_in(&mut self, ticks: u64) {
+    fn schedule_campaign(&mut self, ticks: u64) {
         let votes = self.membership().get(self.group.identity().id).is_some_and(|me| me.voter);
-        self.stands_at = votes.then_some(self.ticks + ticks);
+        self.campaign_at = votes.then_some(self.ticks + ticks);
     }
 
-    /// A member cannot be reached now.
     pub fn unreachable(&mut self, member: MemberId) {
         self.group.unreachable(member);
     }
 
-    /// Whether a snapshot file reached a member.
+    /// Reports whether a snapshot file reached a member.
     pub fn sent(&mut self, member: MemberId, whole: bool) {
         self.group.sent(member, whole);
     }
@@ -316,22 +289,22 @@ impl<R> Replica<R> {
         self.group.hand_over()
     }
 
-    /// This number of ticks of [`knarr_base::limits::TICK_MS`] has passed; more than one if the process was stopped or
-    /// waited for a slow disk. For callers that wait for a result, all of them count. For the group only one counts,
-    /// because this member could not receive messages meanwhile. A single idle member needs no ticks.
+    /// Advances the time by `passed` ticks: more than one if the process was paused or waited for a slow disk. All of
+    /// them count for callers' timeouts. Only one counts for Raft, because this member could not receive messages
+    /// meanwhile. A single idle member needs no ticks.
     pub fn tick(&mut self, passed: u64) {
         self.ticks += passed;
         self.group.tick();
         if self.group.leader().is_some() {
-            self.led_at = self.ticks;
-        } else if self.ticks - self.led_at > SILENT_TICKS_MAX && self.catching_up == CatchingUp::Done {
-            self.catching_up = CatchingUp::Due;
+            self.leader_seen_at = self.ticks;
+        } else if self.ticks - self.leader_seen_at > SILENT_TICKS_MAX && self.catching_up == CatchUp::Done {
+            self.catching_up = CatchUp::Due;
         }
         if self.group.leader().is_some() {
-            self.stands_at = None;
-        } else if self.stands_at.is_some_and(|at| at <= self.ticks) {
+            self.campaign_at = None;
+        } else if self.campaign_at.is_some_and(|at| at <= self.ticks) {
             self.group.campaign();
-            self.stand_in(STAGGER_TICKS * self.membership().members.len() as u64);
+            self.schedule_campaign(STAGGER_TICKS * self.membership().members.len() as u64);
         }
         if self.group.leads_on() {
             self.promote();
@@ -351,8 +324,8 @@ impl<R> Replica<R> {
         }
     }
 
-    /// Raises the feature level to what all members support. Returns the command for it.
-    fn raised(&self) -> Option<Command> {
+    /// The command that raises the feature level, if all members support a higher one.
+    fn level_upgrade(&self) -> Option<Command> {
         let me = self.group.identity().id;
         let known = |member: &Member| {
             if member.id == me { Some(self.options.level) } else { self.levels.get(&member.id).copied() }
@@ -363,13 +336,13 @@ impl<R> Replica<R> {
 
     /// Does all pending work: sends, writes, syncs, applies.
     ///
-    /// Errors: [`Fatal`]: this member must not be used any more.
+    /// Errors: [`FatalError`]: this member must not be used any more.
     pub fn work(&mut self, net: &mut dyn Net) -> Result<Output<R>, Fatal> {
         let mut output = self.turn(net)?;
-        // Not before: a member without ticks works only when there are proposals.
+        // This comes after the first round, because a single member has no ticks and only runs when it has proposals.
         if self.group.leads_on()
             && self.proposals.is_empty()
-            && let Some(raise) = self.raised()
+            && let Some(raise) = self.level_upgrade()
             && let Ok(command) = encode_command(&raise)
         {
             self.proposals.submit_own(&mut self.group, self.ticks, command);
@@ -387,22 +360,23 @@ impl<R> Replica<R> {
     fn turn(&mut self, net: &mut dyn Net) -> Result<Output<R>, Fatal> {
         let mut output = Output { answers: Vec::new(), settled: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
-        // Applying so much takes about as long as a snapshot, which is compressed, takes to be written and read.
+        // Applying this many bytes takes about as long as writing and reading a snapshot.
         self.group.keep_for_absent(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
         loop {
-            if self.catching_up == CatchingUp::Due && self.group.leader().is_some() && !self.group.leads() {
-                self.catching_up = CatchingUp::Asked;
+            if self.catching_up == CatchUp::Due && self.group.leader().is_some() && !self.group.leads() {
+                self.catching_up = CatchUp::Requested;
                 self.reads.add(self.ticks, None);
             }
             self.proposals.flush(&mut self.group);
             self.proposals.repeat(&mut self.group, self.ticks);
-            self.reads.ask(&mut self.group, self.ticks);
+            self.reads.send_request(&mut self.group, self.ticks);
             let leader = self.group.leader();
             let done = self.group.work(net).map_err(Fatal::Disk)?;
             if let Some((snapshot, pages, bytes)) = done.restored {
                 let newer = restore(&pages, snapshot.index, self.options.spread).map_err(Fatal::Malformed)?;
                 output.gap |= !self.machine.replace(newer);
                 self.snapshot_bytes = bytes;
+                info!(member = self.group.identity().id.0, index = snapshot.index.0, bytes, "snapshot installed");
                 self.check_level()?;
                 let id = |sequence| self.proposals.id(sequence);
                 let passed: Vec<u64> =
@@ -422,22 +396,22 @@ impl<R> Replica<R> {
             }
             self.check_level()?;
             for (context, index) in done.reads {
-                self.reads.answer(context, index);
+                self.reads.confirm(context, index);
             }
             // A new leader immediately gets everything that was waiting for one.
             if leader == self.group.leader() || self.group.leader().is_none() {
                 break;
             }
         }
-        for (reply, answer) in self.reads.ready(self.group.applied(), self.ticks) {
+        for (reply, answer) in self.reads.take_finished(self.group.applied(), self.ticks) {
             match reply {
                 Some(reply) => output.answers.push((reply, answer.map(|()| Answer::Done))),
-                None if answer.is_ok() => self.catching_up = CatchingUp::Done,
-                None => self.catching_up = CatchingUp::Due,
+                None if answer.is_ok() => self.catching_up = CatchUp::Done,
+                None => self.catching_up = CatchUp::Due,
             }
         }
         if self.group.leads_on() {
-            self.catching_up = CatchingUp::Done;
+            self.catching_up = CatchUp::Done;
         }
         Ok(output)
     }
@@ -464,7 +438,7 @@ impl<R> Replica<R> {
             term: self.group.term(),
             leader,
             leads: self.group.leads_on() && !removed,
-            serves: leader.is_some() && self.catching_up == CatchingUp::Done,
+            serves: leader.is_some() && self.catching_up == CatchUp::Done,
             alone: !removed && self.group.leads_on() && self.membership().is_alone(member),
             level: self.machine.level(),
         }
@@ -511,7 +485,10 @@ impl<R> Replica<R> {
         self.machine.unpin(pin);
         self.group.end_snapshot(bytes.map(|_| snapshot)).map_err(Fatal::Disk)?;
         self.writing = false;
-        self.snapshot_bytes = bytes.unwrap_or(self.snapshot_bytes);
+        if let Some(bytes) = bytes {
+            self.snapshot_bytes = bytes;
+            info!(member = self.group.identity().id.0, index = snapshot.index.0, bytes, "snapshot written");
+        }
         Ok(())
     }
 }

@@ -35,7 +35,7 @@ struct Inner {
     fails_at: Option<u64>,
     off: bool,
     /// The number of restarts.
-    life: u64,
+    incarnation: u64,
     /// A reintroduced bug: syncing files does nothing.
     lying_sync: bool,
     /// No file may grow.
@@ -50,7 +50,7 @@ struct Inner {
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
     /// The process for which this handle is valid; None: all.
-    life: Option<u64>,
+    incarnation: Option<u64>,
 }
 
 struct SimFile {
@@ -76,25 +76,25 @@ impl SimDisk {
             operations: 0,
             fails_at: None,
             off: false,
-            life: 0,
+            incarnation: 0,
             lying_sync: false,
             full: false,
             sync_ms: 0,
             spent_ms: 0,
         }));
-        Self { inner, life: None }
+        Self { inner, incarnation: None }
     }
 
-    /// A handle for one process. After that has ended, nothing that is left of it can access the disk.
+    /// A handle for one process. It stops working when that process ends.
     #[must_use]
     pub fn of_process(&self) -> Self {
-        Self { inner: self.inner.clone(), life: Some(self.inner.lock().life) }
+        Self { inner: self.inner.clone(), incarnation: Some(self.inner.lock().incarnation) }
     }
 
-    /// The disk, for an operation, which may be refused.
-    fn use_it(&self, operation: &'static str, name: &str) -> Result<MutexGuard<'_, Inner>, DiskError> {
+    /// Locks the disk for an operation. Fails if this handle's process has ended.
+    fn access(&self, operation: &'static str, name: &str) -> Result<MutexGuard<'_, Inner>, DiskError> {
         let inner = self.inner.lock();
-        let ended = self.life.is_some_and(|life| life != inner.life);
+        let ended = self.incarnation.is_some_and(|incarnation| incarnation != inner.incarnation);
         if ended { Err(error(operation, name, DiskErrorKind::PowerLost)) } else { Ok(inner) }
     }
 
@@ -129,7 +129,7 @@ impl SimDisk {
     pub fn revive(&self) {
         let mut inner = self.inner.lock();
         inner.off = false;
-        inner.life += 1;
+        inner.incarnation += 1;
         inner.fails_at = None;
     }
 
@@ -149,7 +149,7 @@ impl SimDisk {
         std::mem::take(&mut self.inner.lock().spent_ms)
     }
 
-    /// The same, without resetting it.
+    /// Like [`SimDisk::take_spent_ms`], without resetting the sum.
     #[must_use]
     pub fn spent_ms(&self) -> u64 {
         self.inner.lock().spent_ms
@@ -203,7 +203,7 @@ impl SimDisk {
         inner.synced_names.clone_from(&names);
         inner.names = names;
         inner.off = false;
-        inner.life += 1;
+        inner.incarnation += 1;
         inner.fails_at = None;
     }
 
@@ -227,7 +227,7 @@ impl SimDisk {
 
     /// Counts an operation. The one during which power is lost may or may not have its effect, and returns an error,
     /// like all later ones.
-    fn operate(inner: &mut Inner) -> bool {
+    fn begin_operation(inner: &mut Inner) -> bool {
         inner.operations += 1;
         if inner.off {
             return false;
@@ -245,11 +245,11 @@ fn finish(inner: &Inner, operation: &'static str, name: &str) -> Result<(), Disk
 
 impl File for SimFile {
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let inner = &mut *self.disk.use_it("write", &self.name)?;
+        let inner = &mut *self.disk.access("write", &self.name)?;
         if inner.full && !inner.off && offset as usize + bytes.len() > inner.data[self.id].now.len() {
             return Err(error("write", &self.name, DiskErrorKind::Full));
         }
-        if SimDisk::operate(inner) {
+        if SimDisk::begin_operation(inner) {
             let data = &mut inner.data[self.id];
             let (start, end) = (offset as usize, offset as usize + bytes.len());
             if data.now.len() < end {
@@ -264,7 +264,7 @@ impl File for SimFile {
     }
 
     fn read_at(&self, offset: u64, into: &mut [u8]) -> Result<usize, DiskError> {
-        let inner = self.disk.use_it("read", &self.name)?;
+        let inner = self.disk.access("read", &self.name)?;
         finish(&inner, "read", &self.name)?;
         let now = &inner.data[self.id].now;
         let rest = now.get(offset as usize..).unwrap_or_default();
@@ -274,9 +274,9 @@ impl File for SimFile {
     }
 
     fn sync_data(&mut self) -> Result<(), DiskError> {
-        let inner = &mut *self.disk.use_it("sync", &self.name)?;
+        let inner = &mut *self.disk.access("sync", &self.name)?;
         // Power may be lost during the sync: then nothing is certain, as if it had not begun.
-        SimDisk::operate(inner);
+        SimDisk::begin_operation(inner);
         finish(inner, "sync", &self.name)?;
         inner.spent_ms += inner.sync_ms;
         if !inner.lying_sync {
@@ -293,13 +293,13 @@ impl File for SimFile {
     }
 
     fn len(&self) -> Result<u64, DiskError> {
-        Ok(self.disk.use_it("measure", &self.name)?.data[self.id].now.len() as u64)
+        Ok(self.disk.access("measure", &self.name)?.data[self.id].now.len() as u64)
     }
 }
 
 impl Disk for SimDisk {
     fn create(&self, name: &str, size: u64) -> Result<Box<dyn File>, DiskError> {
-        let inner = &mut *self.use_it("create", name)?;
+        let inner = &mut *self.access("create", name)?;
         if inner.names.contains_key(name) {
             return Err(error("create", name, DiskErrorKind::Exists));
         }
@@ -312,7 +312,7 @@ impl Disk for SimDisk {
             inner.pending.push(DirOp::Link(name.to_owned(), id));
             return Err(error("create", name, DiskErrorKind::Full));
         }
-        if SimDisk::operate(inner) {
+        if SimDisk::begin_operation(inner) {
             // If power is lost during this, the file exists, but its zeros may not.
             let whole = vec![0; size as usize];
             let synced = if inner.off { whole[..inner.rng.below(size + 1) as usize].to_vec() } else { whole.clone() };
@@ -325,15 +325,15 @@ impl Disk for SimDisk {
     }
 
     fn open(&self, name: &str) -> Result<Box<dyn File>, DiskError> {
-        let inner = self.use_it("open", name)?;
+        let inner = self.access("open", name)?;
         finish(&inner, "open", name)?;
         let id = *inner.names.get(name).ok_or_else(|| error("open", name, DiskErrorKind::NotFound))?;
         Ok(Box::new(SimFile { disk: self.clone(), id, name: name.to_owned() }))
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let inner = &mut *self.use_it("rename", from)?;
-        if SimDisk::operate(inner) {
+        let inner = &mut *self.access("rename", from)?;
+        if SimDisk::begin_operation(inner) {
             let id = inner.names.remove(from).ok_or_else(|| error("rename", from, DiskErrorKind::NotFound))?;
             inner.names.insert(to.to_owned(), id);
             inner.pending.push(DirOp::Rename(from.to_owned(), to.to_owned()));
@@ -342,8 +342,8 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        let inner = &mut *self.use_it("remove", name)?;
-        if SimDisk::operate(inner) {
+        let inner = &mut *self.access("remove", name)?;
+        if SimDisk::begin_operation(inner) {
             inner.names.remove(name).ok_or_else(|| error("remove", name, DiskErrorKind::NotFound))?;
             inner.pending.push(DirOp::Unlink(name.to_owned()));
         }
@@ -351,14 +351,14 @@ impl Disk for SimDisk {
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let inner = self.use_it("list", "")?;
+        let inner = self.access("list", "")?;
         finish(&inner, "list", "")?;
         Ok(inner.names.keys().cloned().collect())
     }
 
     fn sync_dir(&self) -> Result<(), DiskError> {
-        let inner = &mut *self.use_it("sync", "")?;
-        SimDisk::operate(inner);
+        let inner = &mut *self.access("sync", "")?;
+        SimDisk::begin_operation(inner);
         finish(inner, "sync", "")?;
         inner.synced_names = inner.names.clone();
         inner.pending.clear();

@@ -40,8 +40,8 @@ pub struct Report {
     pub revisions: u64,
 }
 
-/// A store that is up.
-struct Up {
+/// A running store.
+struct Process {
     replica: Replica<()>,
     snapshot: Option<(Snapshot, Pin)>,
 }
@@ -74,14 +74,14 @@ pub fn run(seed: u64) -> Result<Report, String> {
     run_with(seed, Bug::None)
 }
 
-/// The same with a reintroduced bug.
+/// Like [`run`], with a reintroduced bug.
 pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
     let mut world = World::new(seed, bug);
     let lives = 3 + world.rng.below(6);
     for life in 0..lives {
         // The last process does not lose power: the store must start and serve.
         if life + 1 < lives {
-            // Soon, so that it happens as often during the start as during work.
+            // The failure comes early, so that it hits the start as often as normal work.
             let within = if world.rng.chance(0.3) { 12 } else { 150 };
             let after = 1 + world.rng.below(within);
             world.disk.fail_after(after);
@@ -148,9 +148,9 @@ impl World {
         self.report.trace = mix(self.report.trace ^ what);
     }
 
-    /// Starts, is checked, and works for a while.
+    /// Runs one process: opens the store, checks it, and writes for a while.
     fn live(&mut self) -> Result<(), Stop> {
-        let mut up = self.open().map_err(stop_of_open)?;
+        let mut up = self.open().map_err(stop_for_open_error)?;
         let machine = up.replica.machine().clone();
         let recovered = machine.revision(KeySpace::Cluster);
         acknowledged::check(&self.model, recovered)?;
@@ -164,10 +164,10 @@ impl World {
         self.check(&machine)
     }
 
-    fn open(&mut self) -> Result<Up, OpenError> {
+    fn open(&mut self) -> Result<Process, OpenError> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.of_process());
         let rng = Box::new(self.rng.child("raft"));
-        Ok(Up { replica: Replica::open(disk, self.options.clone(), rng)?, snapshot: None })
+        Ok(Process { replica: Replica::open(disk, self.options.clone(), rng)?, snapshot: None })
     }
 
     fn check(&mut self, machine: &Machine) -> Result<(), Stop> {
@@ -186,11 +186,11 @@ impl World {
         Ok(())
     }
 
-    fn step(&mut self, up: &mut Up) -> Result<(), Stop> {
+    fn step(&mut self, up: &mut Process) -> Result<(), Stop> {
         let machine = up.replica.machine().clone();
         let mut proposed = 0;
         for _ in 0..1 + self.rng.below(8) {
-            let command = self.command(&machine);
+            let command = self.random_command(&machine);
             let encoded = encode_command(&command).map_err(|error| error.to_string())?;
             if up.replica.submit(encoded, Some(())) {
                 return Err(Stop::Broken("some kilobytes are too much for one sync".to_owned()));
@@ -200,7 +200,7 @@ impl World {
         if self.bug == Bug::EarlyAnswer {
             self.model.acknowledged = self.model.revision();
         }
-        let output = up.replica.work(&mut Nobody).map_err(stop_of_work)?;
+        let output = up.replica.work(&mut Nobody).map_err(stop_for_fatal_error)?;
         if output.answers.len() != proposed || output.answers.iter().any(|(_, answer)| answer.is_err()) {
             return Err(Stop::Broken("a store that leads itself does not answer, or refuses".to_owned()));
         }
@@ -213,7 +213,7 @@ impl World {
                 let settled = machine.revision(KeySpace::Cluster);
                 machine.maintain(|_| settled);
             }
-            1 => up.replica.group().spare()().map_err(|error| stop_of(&error))?,
+            1 => up.replica.group().spare()().map_err(|error| stop_for_disk_error(&error))?,
             2 if up.snapshot.is_none() => up.snapshot = up.replica.begin_snapshot(true),
             3 => self.snapshot(up)?,
             _ => {}
@@ -222,18 +222,18 @@ impl World {
     }
 
     /// Writes the snapshot that was started some steps ago.
-    fn snapshot(&mut self, up: &mut Up) -> Result<(), Stop> {
+    fn snapshot(&mut self, up: &mut Process) -> Result<(), Stop> {
         let Some((snapshot, pin)) = up.snapshot.take() else { return Ok(()) };
-        let mut writer = SnapshotWriter::new(&self.disk, &snapshot).map_err(|error| stop_of(&error))?;
-        up.replica.machine().pages(&pin, |page| writer.page(&page)).map_err(|error| stop_of(&error))?;
-        let bytes = writer.finish().map_err(|error| stop_of(&error))?;
-        up.replica.end_snapshot(&snapshot, pin, Some(bytes)).map_err(stop_of_work)?;
+        let mut writer = SnapshotWriter::new(&self.disk, &snapshot).map_err(|error| stop_for_disk_error(&error))?;
+        up.replica.machine().pages(&pin, |page| writer.page(&page)).map_err(|error| stop_for_disk_error(&error))?;
+        let bytes = writer.finish().map_err(|error| stop_for_disk_error(&error))?;
+        up.replica.end_snapshot(&snapshot, pin, Some(bytes)).map_err(stop_for_fatal_error)?;
         self.report.snapshots += 1;
         Ok(())
     }
 
     /// A random command, and its effect on the model.
-    fn command(&mut self, machine: &Machine) -> Command {
+    fn random_command(&mut self, machine: &Machine) -> Command {
         let space = KeySpace::Cluster;
         if self.rng.chance(0.05) {
             let (low, high) = (machine.compacted(space).0, machine.revision(space).0);
@@ -304,20 +304,20 @@ impl World {
     }
 }
 
-fn stop_of(error: &knarr_base::DiskError) -> Stop {
+fn stop_for_disk_error(error: &knarr_base::DiskError) -> Stop {
     if error.kind == DiskErrorKind::PowerLost { Stop::PowerLost } else { Stop::Broken(error.to_string()) }
 }
 
-fn stop_of_work(fatal: Fatal) -> Stop {
+fn stop_for_fatal_error(fatal: Fatal) -> Stop {
     match fatal {
-        Fatal::Disk(error) => stop_of(&error.0),
+        Fatal::Disk(error) => stop_for_disk_error(&error.0),
         other => Stop::Broken(other.to_string()),
     }
 }
 
-fn stop_of_open(error: OpenError) -> Stop {
+fn stop_for_open_error(error: OpenError) -> Stop {
     match error {
-        OpenError::Log(knarr_raft::OpenError::Disk(error)) => stop_of(&error),
+        OpenError::Log(knarr_raft::OpenError::Disk(error)) => stop_for_disk_error(&error),
         other => Stop::Broken(other.to_string()),
     }
 }

@@ -32,7 +32,7 @@ use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 const PLAIN_MIDDLE_MAX: usize = 256;
 /// A run of differing bytes ends after this many equal bytes; skipping fewer would cost more than repeating them.
 const RUN_GAP: usize = 4;
-/// Above this size zstd is worth its time.
+/// If the runs take more bytes than this, zstd is used instead.
 const RUNS_BYTES_MAX: usize = 96;
 /// zstd's fastest regular level: some 10 us for 2 kB.
 const LEVEL: i32 = 1;
@@ -75,7 +75,7 @@ pub(crate) struct Packed {
 }
 
 impl Packed {
-    /// For a snapshot.
+    /// Encodes the version for a snapshot.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let sizes = [self.prefix, self.suffix, self.middle_len].map(u64::from);
         for number in [self.create_revision.0, self.mod_revision.0, self.version, self.lease].into_iter().chain(sizes) {
@@ -131,7 +131,7 @@ impl Version {
 
 /// An `Arc<Record>` including the allocator's rounding and its slot in the chain.
 pub(crate) const RECORD_BYTES: usize = 128;
-/// An `Arc<Packed>`, likewise.
+/// The size of an `Arc<Packed>`, including the same overhead.
 pub(crate) const PACKED_BYTES: usize = 112;
 /// A key in the index: its `Bytes`, its chain, and its share of a half-filled B-tree node.
 pub(crate) const KEY_BYTES: usize = 112;
@@ -177,7 +177,7 @@ impl Chain {
         self.record(self.position(at)?)
     }
 
-    /// The record before the one of `revision`, and that one.
+    /// The records before and after the change at `revision`.
     pub fn change(&self, revision: Revision) -> (Option<Arc<Record>>, Option<Arc<Record>>) {
         let Some(index) = self.position(revision) else { return (None, None) };
         let previous = index.checked_sub(1).and_then(|index| self.record(index));
@@ -230,7 +230,7 @@ impl Chain {
     }
 
     /// The inputs of [`pack`] for the version that was replaced at `revision`: the version and its successor's value.
-    /// None if it is packed.
+    /// None if it is packed already.
     pub fn packing(&self, revision: Revision) -> Option<(Arc<Record>, Option<Bytes>)> {
         let index = self.position(revision)?.checked_sub(1)?;
         let Version::Live(record) = self.version(index) else { return None };
@@ -261,10 +261,10 @@ impl Chain {
 pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option<&'a [u8]>) -> Packed {
     let value: &[u8] = &record.value;
     let newer_value = newer.unwrap_or(&[]);
-    let prefix = common(value.iter(), newer_value.iter());
-    let suffix = common(value[prefix..].iter().rev(), newer_value[prefix..].iter().rev());
+    let prefix = common_prefix_len(value.iter(), newer_value.iter());
+    let suffix = common_prefix_len(value[prefix..].iter().rev(), newer_value[prefix..].iter().rev());
     let middle = &value[prefix..value.len() - suffix];
-    let runs = runs(middle, &newer_value[prefix..newer_value.len() - suffix]);
+    let runs = encode_runs(middle, &newer_value[prefix..newer_value.len() - suffix]);
     let packed =
         if runs.is_none() && middle.len() > PLAIN_MIDDLE_MAX { zstd.compress(middle, newer_value) } else { None };
     Packed {
@@ -283,14 +283,14 @@ pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option
 
 /// The differences between two texts of equal length, if there are only a few: (equal bytes, differing bytes, those
 /// bytes)*. Otherwise None.
-fn runs(middle: &[u8], newer: &[u8]) -> Option<Vec<u8>> {
+fn encode_runs(middle: &[u8], newer: &[u8]) -> Option<Vec<u8>> {
     if middle.len() != newer.len() || middle.is_empty() {
         return None;
     }
     let mut out = Vec::with_capacity(32);
     let mut at = 0;
     while at < middle.len() {
-        let equal = common(middle[at..].iter(), newer[at..].iter());
+        let equal = common_prefix_len(middle[at..].iter(), newer[at..].iter());
         at += equal;
         let same =
             |&at: &usize| at == middle.len() || (at..middle.len()).take(RUN_GAP).all(|at| middle[at] == newer[at]);
@@ -305,7 +305,7 @@ fn runs(middle: &[u8], newer: &[u8]) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// The reverse of [`runs`].
+/// The reverse of [`encode_runs`].
 fn apply_runs(runs: &[u8], newer: &[u8], value: &mut Vec<u8>) -> Result<(), Malformed> {
     let (start, mut runs) = (value.len(), Reader::new(Bytes::copy_from_slice(runs)));
     value.extend_from_slice(newer);
@@ -319,7 +319,7 @@ fn apply_runs(runs: &[u8], newer: &[u8], value: &mut Vec<u8>) -> Result<(), Malf
     Ok(())
 }
 
-fn common<'a>(a: impl Iterator<Item = &'a u8>, b: impl Iterator<Item = &'a u8>) -> usize {
+fn common_prefix_len<'a>(a: impl Iterator<Item = &'a u8>, b: impl Iterator<Item = &'a u8>) -> usize {
     a.zip(b).take_while(|(a, b)| a == b).count()
 }
 

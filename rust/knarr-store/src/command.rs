@@ -38,7 +38,7 @@ pub struct ProposalId {
     /// The incarnation of the proposer's process. It is greater than all before, so a restarted proposer can start at 1
     /// again.
     pub incarnation: u64,
-    /// Counts its proposals.
+    /// The number of the proposal within the incarnation.
     pub sequence: u64,
 }
 
@@ -80,7 +80,8 @@ pub fn encode_command(command: &Command) -> Result<Vec<u8>, StoreError> {
 
 /// Checks a transaction before it is sent to another store, with the errors that it would have here.
 ///
-/// Errors: [`StoreError::TooLarge`], [`StoreError::TooManyOps`], [`StoreError::DuplicateKey`], [`StoreError::EmptyKey`].
+/// Errors: [`StoreError::TooLarge`], [`StoreError::TooManyOps`], [`StoreError::DuplicateKey`],
+/// [`StoreError::EmptyKey`].
 pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
     check_size(txn)?;
     check_writes(&txn.then)?;
@@ -135,7 +136,7 @@ fn encode_txn(out: &mut Vec<u8>, txn: &Txn) {
             Compare::Lease { key, op, lease } => (4, key, op, *lease),
             Compare::Term { term } => (5, &no_key, &Cmp::Equal, term.0),
             Compare::Unchanged { from, since, .. } => (6, from, &Cmp::Equal, since.0),
-            Compare::Room { key, add, .. } => (7, key, &Cmp::Equal, folded(*add)),
+            Compare::Room { key, add, .. } => (7, key, &Cmp::Equal, zigzag_encode(*add)),
         };
         out.extend([kind, cmp_number(*op)]);
         put_bytes(out, key);
@@ -147,7 +148,7 @@ fn encode_txn(out: &mut Vec<u8>, txn: &Txn) {
             }
             Compare::Room { max, .. } => {
                 put_varint(out, number);
-                put_varint(out, folded(*max));
+                put_varint(out, zigzag_encode(*max));
             }
             _ => put_varint(out, number),
         }
@@ -177,7 +178,7 @@ fn encode_op(out: &mut Vec<u8>, op: &Op) {
         }
         Op::Add { key, add } => {
             end(out, 3, key, &None);
-            put_varint(out, folded(*add));
+            put_varint(out, zigzag_encode(*add));
         }
         Op::Delete { from, to } => end(out, 1, from, to),
         Op::Range { from, to, limit } => {
@@ -187,12 +188,12 @@ fn encode_op(out: &mut Vec<u8>, op: &Op) {
     }
 }
 
-/// Maps signed numbers so that small absolute values become small; [`unfolded`] is the reverse.
-fn folded(number: i64) -> u64 {
+/// Maps signed numbers so that small absolute values become small; [`zigzag_decode`] is the reverse.
+fn zigzag_encode(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }
 
-fn unfolded(number: u64) -> i64 {
+fn zigzag_decode(number: u64) -> i64 {
     (number >> 1) as i64 ^ -((number & 1) as i64)
 }
 
@@ -249,7 +250,7 @@ fn decode_txn(reader: &mut Reader) -> Result<Txn, Malformed> {
             4 => Compare::Lease { key, op, lease: reader.varint()? },
             5 => Compare::Term { term: Term(reader.varint()?) },
             6 => Compare::Unchanged { from: key, to: reader.bytes()?, since: Revision(reader.varint()?) },
-            7 => Compare::Room { key, add: unfolded(reader.varint()?), max: unfolded(reader.varint()?) },
+            7 => Compare::Room { key, add: zigzag_decode(reader.varint()?), max: zigzag_decode(reader.varint()?) },
             _ => return Err(Malformed("comparison")),
         });
     }
@@ -270,7 +271,7 @@ fn decode_ops(reader: &mut Reader) -> Result<Vec<Op>, Malformed> {
             match kind {
                 1 => Op::Delete { from, to },
                 2 => Op::Range { from, to, limit: usize::try_from(reader.varint()?).map_err(|_| Malformed("limit"))? },
-                3 => Op::Add { key: from, add: unfolded(reader.varint()?) },
+                3 => Op::Add { key: from, add: zigzag_decode(reader.varint()?) },
                 _ => return Err(Malformed("operation")),
             }
         });

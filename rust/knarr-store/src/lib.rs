@@ -14,19 +14,21 @@ mod quota;
 mod revision_bump;
 mod snapshot;
 mod space;
+mod store;
 mod types;
 mod wire;
 
 pub use command::{Batch, Command, ProposalId, check_txn, encode_command};
-pub use machine::{Answer, Answered, Lease, Lessor, Machine, txn_outcome};
+pub use machine::{Answer, Answered, Lessor, Machine, txn_outcome};
 pub use member::MemoryMember;
 pub use memory::{MemoryStore, put};
 pub use mirror::Followed;
 pub use quota::{Bounds, live_bytes};
 pub use snapshot::{Pin, Spread, one_by_one};
-pub use space::{Usage, counted};
+pub use space::counted;
+pub use store::Store;
 pub use types::{
     Change, Cmp, Compare, KeySpace, LEVEL_COUNTERS, LEVEL_ENCRYPTION, LEVEL_PACKED, LEVEL_UNCHANGED, LEVEL_VERSIONS,
-    Op, OpResult, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit,
+    Lease, Op, OpResult, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit,
 };
 pub use wire::Malformed;

@@ -16,8 +16,10 @@ use parking_lot::{Mutex, RwLock};
 
 use crate::chain::{Compressor, pack};
 use crate::command::{Command, ProposalId, decode_batch};
-use crate::space::{Space, Usage, record_hash};
-use crate::types::{Change, Compare, KeySpace, Op, OpResult, Page, Record, Sink, StoreError, Txn, TxnOutcome, Visit};
+use crate::space::{Space, record_hash};
+use crate::types::{
+    Change, Compare, KeySpace, Lease, Op, OpResult, Page, Record, Sink, StoreError, Txn, TxnOutcome, Usage, Visit,
+};
 use crate::wire::Malformed;
 
 /// How many changes are dropped or packed while holding a lock.
@@ -35,22 +37,13 @@ pub enum Answer {
 /// A proposal and its outcome.
 pub type Answered = (ProposalId, Result<Answer, StoreError>);
 
-/// A lease as the log knows it. Its driver decides when it ends, because there is no time in the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lease {
-    /// Time to live granted.
-    pub seconds: i64,
-    /// Keys attached to it.
-    pub keys: BTreeSet<(KeySpace, Bytes)>,
-}
-
 /// The applied proposals of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proposer {
     pub incarnation: u64,
-    /// All below this number are settled.
+    /// All proposals below this sequence number are settled.
     pub floor: u64,
-    /// The applied ones from `floor` on.
+    /// The applied sequence numbers from `floor` on.
     pub applied: BTreeSet<u64>,
 }
 
@@ -72,7 +65,6 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// An empty one.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
@@ -214,7 +206,7 @@ impl Machine {
     pub fn replace(&self, newer: Self) -> bool {
         let mut books = self.books.lock();
         let sinks = self.sinks.read();
-        let mut told = true;
+        let mut complete = true;
         for space in KeySpace::ALL {
             let missed = newer.history(space, self.revision(space).next());
             std::mem::swap(&mut *self.space(space).write(), &mut *newer.space(space).write());
@@ -224,11 +216,11 @@ impl Machine {
                         sinks.iter().for_each(|sink| sink.changes(space, of_one[0].revision, of_one));
                     }
                 }
-                Err(_) => told = false,
+                Err(_) => complete = false,
             }
         }
         *books = newer.books.into_inner();
-        told || sinks.is_empty()
+        complete || sinks.is_empty()
     }
 
     /// Passes all changes from now on to `sink`.
@@ -396,8 +388,8 @@ impl Machine {
         self.combine(&books, |space| space.digest)
     }
 
-    /// The same number, computed from the current index. It differs from [`Machine::digest`] if memory was damaged.
-    /// Blocks writers meanwhile (50 ns a key and 0.1 ns a byte), so it is for tests and rare audits.
+    /// Recomputes the digest from the index. It differs from [`Machine::digest`] if memory was damaged. This blocks
+    /// writers (50 ns a key and 0.1 ns a byte), so it is for tests and rare audits.
     #[must_use]
     pub fn audit(&self) -> u64 {
         let books = self.books.lock();
@@ -479,7 +471,7 @@ pub struct Lessor {
 }
 
 impl Lessor {
-    /// Becomes the leader: every lease starts its full time again, because the previous leader's keep-alives are lost.
+    /// Restarts every lease's full duration. A new leader does this, because its predecessor's keep-alives are lost.
     pub fn restart(&mut self, leases: &[(u64, i64)], now: knarr_base::Instant) {
         self.deadlines.clear();
         for (lease, seconds) in leases {
@@ -499,7 +491,6 @@ impl Lessor {
         self.deadlines.get(&lease).map(|deadline| deadline.since(now).as_secs())
     }
 
-    /// The lease has ended.
     pub fn forget(&mut self, lease: u64) {
         self.deadlines.remove(&lease);
     }
@@ -511,12 +502,6 @@ impl Lessor {
             self.deadlines.iter().filter(|(_, deadline)| **deadline <= now).map(|(lease, _)| *lease).collect();
         over.sort_unstable();
         over
-    }
-
-    /// The next deadline.
-    #[must_use]
-    pub fn next(&self) -> Option<knarr_base::Instant> {
-        self.deadlines.values().min().copied()
     }
 }
 

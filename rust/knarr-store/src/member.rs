@@ -8,10 +8,10 @@ use std::task::{Poll, Waker};
 use knarr_base::{BoxFuture, Revision};
 use parking_lot::Mutex;
 
-use crate::machine::Lease;
+use crate::machine::Machine;
 use crate::memory::MemoryStore;
-use crate::space::Usage;
-use crate::types::{Change, KeySpace, Op, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit};
+use crate::store::Store;
+use crate::types::{Change, KeySpace, Lease, Op, Sink, Standing, StoreError, Txn, TxnOutcome};
 
 /// A member whose group is a [`MemoryStore`], which others may also write to. Their writes are applied here only at
 /// this member's next barrier or transaction.
@@ -80,7 +80,7 @@ impl MemoryMember {
     }
 
     /// Resolves once `ready` returns something; it is called again whenever the state has changed.
-    fn when<T: Send + 'static>(&self, ready: impl Fn(&mut State) -> Option<T> + Send + 'static) -> BoxFuture<T> {
+    fn wait_for<T: Send + 'static>(&self, ready: impl Fn(&mut State) -> Option<T> + Send + 'static) -> BoxFuture<T> {
         let state = Arc::clone(&self.state);
         Box::pin(poll_fn(move |cx| {
             let mut state = state.lock();
@@ -95,61 +95,27 @@ impl MemoryMember {
     }
 
     /// Waits until there is a leader. Errors: those that the test has requested.
-    fn led(&self) -> BoxFuture<Result<(), StoreError>> {
-        self.when(|state| match state.failures.pop_front() {
+    fn wait_for_leader(&self) -> BoxFuture<Result<(), StoreError>> {
+        self.wait_for(|state| match state.failures.pop_front() {
             Some(error) => Some(Err(error)),
             None => state.standing.serves.then_some(Ok(())),
         })
     }
 
-    fn again(&self) -> Self {
+    fn clone_handle(&self) -> Self {
         Self { group: Arc::clone(&self.group), own: Arc::clone(&self.own), state: Arc::clone(&self.state) }
     }
 }
 
 impl Store for MemoryMember {
-    fn revision(&self, space: KeySpace) -> Revision {
-        self.own.revision(space)
-    }
-
-    fn compacted(&self, space: KeySpace) -> Revision {
-        self.own.compacted(space)
-    }
-
-    fn usage(&self, space: KeySpace) -> Usage {
-        self.own.usage(space)
-    }
-
-    fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
-        self.own.get(space, key, at)
-    }
-
-    fn range(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        limit: usize,
-    ) -> Result<(Page, Revision), StoreError> {
-        self.own.range(space, from, to, at, limit)
-    }
-
-    fn visit(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        visit: &mut Visit<'_>,
-    ) -> Result<Revision, StoreError> {
-        self.own.visit(space, from, to, at, visit)
+    fn machine(&self) -> &Machine {
+        self.own.machine()
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        let member = self.again();
+        let member = self.clone_handle();
         Box::pin(async move {
-            member.led().await?;
+            member.wait_for_leader().await?;
             let outcome = member.group.txn_now(txn)?;
             member.catch_up()?;
             Ok(outcome)
@@ -157,16 +123,12 @@ impl Store for MemoryMember {
     }
 
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>> {
-        let member = self.again();
+        let member = self.clone_handle();
         Box::pin(async move {
-            member.led().await?;
+            member.wait_for_leader().await?;
             member.catch_up()?;
             Ok(member.own.revision(KeySpace::Cluster))
         })
-    }
-
-    fn subscribe(&self, sink: Arc<dyn Sink>) {
-        self.own.subscribe(sink);
     }
 
     fn standing(&self) -> Standing {
@@ -174,16 +136,7 @@ impl Store for MemoryMember {
     }
 
     fn standing_after(&self, known: Standing) -> BoxFuture<Standing> {
-        self.when(move |state| (state.standing != known).then_some(state.standing))
-    }
-
-    fn history_of(
-        &self,
-        space: KeySpace,
-        revisions: (Revision, Revision),
-        prefix: &[u8],
-    ) -> Result<Vec<Change>, StoreError> {
-        self.own.history_of(space, revisions, prefix)
+        self.wait_for(move |state| (state.standing != known).then_some(state.standing))
     }
 
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>> {

@@ -10,11 +10,9 @@ use knarr_base::{BoxFuture, LogIndex, MemberId, Revision, Term};
 use parking_lot::Mutex;
 
 use crate::command::{Batch, Command, encode_command};
-use crate::machine::{Answer, Lease, Machine, txn_outcome};
-use crate::space::Usage;
-use crate::types::{
-    Change, KeySpace, LEVEL_VERSIONS, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome, Visit,
-};
+use crate::machine::{Answer, Machine, txn_outcome};
+use crate::store::Store;
+use crate::types::{KeySpace, LEVEL_VERSIONS, Lease, Standing, StoreError, Txn, TxnOutcome};
 
 /// [`Store`] in memory.
 #[derive(Default)]
@@ -22,21 +20,14 @@ pub struct MemoryStore {
     machine: Machine,
     /// The last entry's index, which is also its sequence number.
     next: Mutex<u64>,
-    /// Terms that have ended.
+    /// The number of terms that have ended.
     terms: AtomicU64,
 }
 
 impl MemoryStore {
-    /// An empty one.
     #[must_use]
     pub fn new() -> Arc<Self> {
         Arc::default()
-    }
-
-    /// The state machine, for leases and sizes.
-    #[must_use]
-    pub fn machine(&self) -> &Machine {
-        &self.machine
     }
 
     /// The term of current writes.
@@ -78,42 +69,8 @@ impl MemoryStore {
 }
 
 impl Store for MemoryStore {
-    fn revision(&self, space: KeySpace) -> Revision {
-        self.machine.revision(space)
-    }
-
-    fn compacted(&self, space: KeySpace) -> Revision {
-        self.machine.compacted(space)
-    }
-
-    fn usage(&self, space: KeySpace) -> Usage {
-        self.machine.usage(space)
-    }
-
-    fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
-        self.machine.get(space, key, at)
-    }
-
-    fn range(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        limit: usize,
-    ) -> Result<(Page, Revision), StoreError> {
-        self.machine.range(space, from, to, at, limit)
-    }
-
-    fn visit(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        visit: &mut Visit<'_>,
-    ) -> Result<Revision, StoreError> {
-        self.machine.visit(space, from, to, at, visit)
+    fn machine(&self) -> &Machine {
+        &self.machine
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
@@ -128,19 +85,6 @@ impl Store for MemoryStore {
         let member = MemberId(1);
         let (term, level) = (self.term(), LEVEL_VERSIONS);
         Standing { member, term, leader: Some(member), leads: true, serves: true, alone: true, level }
-    }
-
-    fn subscribe(&self, sink: Arc<dyn Sink>) {
-        self.machine.subscribe(sink);
-    }
-
-    fn history_of(
-        &self,
-        space: KeySpace,
-        revisions: (Revision, Revision),
-        prefix: &[u8],
-    ) -> Result<Vec<Change>, StoreError> {
-        self.machine.history_of(space, revisions, prefix)
     }
 
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>> {

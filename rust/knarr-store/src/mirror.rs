@@ -15,7 +15,7 @@ use crate::types::{Change, Compare, KeySpace, Op, OpResult, Page, Record, StoreE
 pub type Followed = (Bytes, Option<Record>);
 
 impl Machine {
-    /// Adds current records to a space that nobody uses yet. [`Machine::loaded`] must follow.
+    /// Adds current records to a space that nobody uses yet. [`Machine::finish_load`] must follow.
     pub fn load(&self, space: KeySpace, records: impl IntoIterator<Item = (Bytes, Record)>) {
         let mut space = self.space(space).write();
         for (key, record) in records {
@@ -23,9 +23,9 @@ impl Machine {
         }
     }
 
-    /// All records of the other store at `revision` are loaded. There is no history before it.
+    /// Ends the initial load of the other store's state at `revision`. There is no history before it.
     pub fn loaded(&self, revision: Revision) {
-        // There is no log here, but a snapshot of this state begins one.
+        // A mirror has no log, but its snapshots need an index to start one from.
         self.books.lock().applied = LogIndex(1);
         for space in KeySpace::ALL {
             let mut space = self.space(space).write();

@@ -7,13 +7,13 @@ use crate::chain::{KEY_BYTES, RECORD_BYTES};
 use crate::machine::Machine;
 use crate::types::{KeySpace, Op, StoreError, Txn};
 
-/// History gets at least this many bytes, however small the quota: some versions of the largest value.
+/// The minimum limit of history, which is enough for several versions of the largest value.
 const HISTORY_BYTES_MIN: usize = 16 << 20;
 
 /// The limits of a store that may change while it runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounds {
-    /// Live bytes of a key space at which it accepts nothing that makes it larger.
+    /// The live bytes at which a key space rejects writes that make it larger.
     pub live_bytes_max: usize,
     /// Bytes of superseded versions beyond which history is compacted early.
     pub history_bytes_max: usize,
@@ -28,7 +28,7 @@ impl Default for Bounds {
 }
 
 impl Bounds {
-    /// For a store whose user enforces a quota of `bytes` itself, because it knows which writes matter most.
+    /// The limits for a store whose caller enforces a quota of `bytes` itself.
     #[must_use]
     pub fn for_quota(bytes: usize) -> Self {
         Self {

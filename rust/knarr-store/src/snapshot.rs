@@ -21,9 +21,9 @@ use knarr_base::limits::SNAPSHOT_PAGE_BYTES;
 use knarr_base::{LogIndex, MemberId, Revision};
 
 use crate::chain::{Chain, KEY_BYTES, Packed, Version};
-use crate::machine::{Lease, Machine, Proposer};
-use crate::space::{CHANGE_BYTES, Space, Usage, record_hash};
-use crate::types::{KeySpace, LEVEL_PACKED, Record};
+use crate::machine::{Machine, Proposer};
+use crate::space::{CHANGE_BYTES, Space, record_hash};
+use crate::types::{KeySpace, LEVEL_PACKED, Lease, Record, Usage};
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
 /// The most memory that is reserved for the size that a page claims. A page holds all versions of a key, so it can be
@@ -40,12 +40,12 @@ const LIVE: u8 = 1;
 const PACKED: u8 = 2;
 
 const LEFT_OVER: Malformed = Malformed("snapshot: bytes left over");
-const LOST: Malformed = Malformed("snapshot: a packed version without its successor");
+const MISSING_SUCCESSOR: Malformed = Malformed("snapshot: a packed version without its successor");
 
 /// Calls a function with each number below the first argument, in any order, possibly on several threads at once.
 pub type Spread = fn(usize, &(dyn Fn(usize) + Sync));
 
-/// A [`Spread`] without other threads.
+/// Runs the jobs in order on the calling thread.
 pub fn one_by_one(count: usize, work: &(dyn Fn(usize) + Sync)) {
     (0..count).for_each(work);
 }
@@ -112,7 +112,7 @@ impl Machine {
         emit(compress(&pin.head))?;
         for (space, revision, compacted) in &pin.revisions {
             let mut from = Bound::Unbounded;
-            let wanted = Wanted { at: *revision, compacted: *compacted, packed: pin.packed };
+            let wanted = VersionFilter { at: *revision, compacted: *compacted, packed: pin.packed };
             loop {
                 let (page, last) = self.keys_page(*space, &wanted, from);
                 let Some(last) = last else { break };
@@ -133,7 +133,7 @@ impl Machine {
     }
 
     /// A page of keys after `from`, and the last key (None: there was none).
-    fn keys_page(&self, space: KeySpace, wanted: &Wanted, from: Bound<Bytes>) -> (Vec<u8>, Option<Bytes>) {
+    fn keys_page(&self, space: KeySpace, wanted: &VersionFilter, from: Bound<Bytes>) -> (Vec<u8>, Option<Bytes>) {
         let guard = self.space(space).read();
         let mut page = vec![KEYS, space.number()];
         let mut last = None;
@@ -181,7 +181,7 @@ impl Machine {
     /// Restores the machine from its pages. Most of the time goes into unpacking them, which `spread` may do on several
     /// threads.
     ///
-    /// Errors: the pages were not written by [`Machine::pages`].
+    /// Errors: the pages were not written by [`Machine::write_pages`].
     pub fn restore(pages: &[Bytes], spread: Spread) -> Result<Self, Malformed> {
         let contents: Vec<OnceLock<_>> = pages.iter().map(|_| OnceLock::new()).collect();
         spread(pages.len(), &|number| {
@@ -277,7 +277,7 @@ enum Content {
     End(u64),
 }
 
-/// A page of keys, and their share of the accounts.
+/// A decoded page of keys, with its contribution to the space's usage and digest.
 struct Keys {
     space: KeySpace,
     chains: Vec<(Bytes, Chain)>,
@@ -315,7 +315,7 @@ fn unpack_keys(reader: &mut Reader) -> Result<Keys, Malformed> {
                 None => chain = Some(Chain::new(version)),
                 Some(chain) => {
                     if version.is_deleted() && matches!(&chain.head, Version::Packed(packed) if packed.delta) {
-                        return Err(LOST);
+                        return Err(MISSING_SUCCESSOR);
                     }
                     keys.usage.history_bytes += if chain.head.is_deleted() { 0 } else { chain.head.bytes() };
                     chain.supersede(version);
@@ -324,7 +324,7 @@ fn unpack_keys(reader: &mut Reader) -> Result<Keys, Malformed> {
         }
         let Some(chain) = chain else { continue };
         if matches!(chain.head, Version::Packed(_)) {
-            return Err(LOST);
+            return Err(MISSING_SUCCESSOR);
         }
         if let Some(record) = chain.live() {
             keys.usage.keys += 1;
@@ -340,15 +340,15 @@ fn unpack_keys(reader: &mut Reader) -> Result<Keys, Malformed> {
 }
 
 /// Which versions a snapshot contains.
-struct Wanted {
-    /// Those that are visible at a revision from `compacted` to `at`.
+struct VersionFilter {
+    /// A version is included if it is visible at some revision from `compacted` to `at`.
     at: Revision,
     compacted: Revision,
     /// Whether the reader understands packed versions.
     packed: bool,
 }
 
-impl Wanted {
+impl VersionFilter {
     /// Writes the versions of a key; nothing if none is wanted.
     fn encode(&self, page: &mut Vec<u8>, key: &[u8], chain: &Chain) {
         let count = chain.older().len() + 1;
@@ -360,7 +360,7 @@ impl Wanted {
                 && !superseded
                 && !(version.is_deleted() && version.revision() <= self.compacted)
         };
-        // They follow each other, so the newer version that a packed one depends on is there, too.
+        // The included versions are consecutive, so each delta's base is included too.
         let wanted: Vec<usize> = (0..count).filter(|index| visible(*index)).collect();
         let Some(newest) = wanted.last().copied() else { return };
         put_bytes(page, key);

@@ -13,25 +13,12 @@ use knarr_base::Revision;
 use knarr_base::rng::mix;
 
 use crate::chain::{Chain, KEY_BYTES, Packed, Version};
-use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError, Visit};
+use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError, Usage, Visit};
 
 /// A change in the list: revision and shared key.
 pub(crate) const CHANGE_BYTES: usize = 48;
 /// How many changes of other keys can be skipped in the time of reading one.
-const PASSED_FOR_ONE: usize = 32;
-
-/// The sizes of a key space, as estimated by its accounts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Keys with a current record.
-    pub keys: u64,
-    /// Current records and their share of the index.
-    pub live_bytes: usize,
-    /// Superseded versions.
-    pub history_bytes: usize,
-    /// Changes in history.
-    pub changes: usize,
-}
+const SKIPS_PER_READ: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct Space {
@@ -155,7 +142,7 @@ impl Space {
         });
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn evaluate(&self, compare: &Compare) -> bool {
         self.held(compare, self.revision)
     }
 
@@ -177,7 +164,7 @@ impl Space {
             Compare::Version { key, op, version } => ordered(key, *op, *version, |record| record.version),
             Compare::Lease { key, op, lease } => ordered(key, *op, *lease, |record| record.lease),
             Compare::Term { .. } => true, // the machine has already checked it
-            Compare::Unchanged { from, to, since } => self.unchanged(from, to, *since, at),
+            Compare::Unchanged { from, to, since } => self.is_unchanged(from, to, *since, at),
             Compare::Room { key, add, max } => counted(record(key).as_deref()).saturating_add(*add) <= *max,
             Compare::Value { key, op, value } => {
                 record(key).is_some_and(|record| matches(*op, record.value.cmp(value)))
@@ -188,7 +175,7 @@ impl Space {
     /// Whether no key of a range was written or deleted after `since`, up to `at`. A deleted key stays in the index
     /// until its deletion is compacted, so from the compacted revision on the versions in the index are sufficient. The
     /// log decides what is compacted, so all members agree.
-    fn unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
+    fn is_unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
         let Some(range) = bounds(from, Some(to)) else { return true };
         let settled = |chain: &Chain| chain.changed_by(at).is_none_or(|revision| revision <= since);
         since >= self.compacted && self.index.range::<[u8], _>(range).all(|(_, chain)| settled(chain))
@@ -201,7 +188,7 @@ impl Space {
         for branch in [then, otherwise] {
             check_writes(branch)?;
         }
-        let succeeded = compare.iter().all(|compare| self.holds(compare));
+        let succeeded = compare.iter().all(|compare| self.evaluate(compare));
         let revision = self.revision.next();
         let mut applied = Applied { succeeded, results: Vec::new(), changes: Vec::new() };
         for op in if succeeded { then } else { otherwise } {
@@ -277,8 +264,8 @@ impl Space {
             .collect()
     }
 
-    /// Makes `head` the newest version of `key`, and updates the accounts and the list of changes. Returns the index's
-    /// own key.
+    /// Makes `head` the newest version of `key`, and updates the usage and the list of changes. Returns the index's own
+    /// copy of the key.
     pub fn set(&mut self, key: &Bytes, head: Version, previous: Option<&Arc<Record>>) -> Bytes {
         let revision = head.revision();
         let head_bytes = head.bytes();
@@ -383,7 +370,7 @@ impl Space {
         found: &mut Vec<Change>,
     ) -> Option<Revision> {
         let start = self.changes.partition_point(|(revision, _)| *revision < from);
-        let mut left = (count * PASSED_FOR_ONE) as isize;
+        let mut left = (count * SKIPS_PER_READ) as isize;
         let mut last = from;
         for (revision, key) in self.changes.range(start..).take_while(|(revision, _)| *revision <= to) {
             if left <= 0 && *revision != last {
@@ -394,7 +381,7 @@ impl Space {
             if !key.starts_with(prefix) {
                 continue;
             }
-            left -= PASSED_FOR_ONE as isize;
+            left -= SKIPS_PER_READ as isize;
             let Some(chain) = self.index.get(key) else { continue };
             let (previous, record) = chain.change(*revision);
             found.push(Change { revision: *revision, key: key.clone(), record, previous });

@@ -3,16 +3,9 @@
 use bytes::Bytes;
 
 /// The bytes cannot be decoded: the log or snapshot is damaged, or from a newer version.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("malformed {0}")]
 pub struct Malformed(pub &'static str);
-
-impl std::fmt::Display for Malformed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "malformed {}", self.0)
-    }
-}
-
-impl std::error::Error for Malformed {}
 
 /// Appends `value`, seven bits per byte, least significant first.
 pub(crate) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
@@ -85,7 +78,7 @@ impl Reader {
         Ok(slice)
     }
 
-    /// Likewise, for callers that copy the bytes.
+    /// Like [`Reader::bytes`], but borrowed, for callers that copy the bytes.
     pub fn slice(&mut self) -> Result<&[u8], Malformed> {
         let length = self.count()?;
         self.at += length;

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use knarr_base::{LogIndex, MemberId, Revision, Term};
 use knarr_store::{
-    Answer, Batch, Cmp, Command, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult, Pin, StoreError,
-    Txn, encode_command, put,
+    Answer, Batch, Cmp, Command, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult, Pin, Store,
+    StoreError, Txn, encode_command, put,
 };
 use proptest::prelude::*;
 

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
-use knarr_store::{KeySpace, Machine, MemoryStore, put};
+use knarr_store::{KeySpace, Machine, MemoryStore, Store, put};
 
 #[test]
 fn a_snapshot_restores_a_key_with_70_megabytes_of_history() {

@@ -45,15 +45,15 @@ impl ServerVerifier {
         Self::new(None, Vec::new())
     }
 
-    /// Trusts the certificates that `file` has at each handshake, so that a CA can be replaced while a client runs. The
-    /// present ones count while the file is missing or unusable.
+    /// Rereads `file` at each handshake, so that a CA can be replaced while a client runs. The initial certificates are
+    /// used while the file is missing or unusable.
     #[must_use]
     pub fn following(self, file: PathBuf) -> Self {
         Self { file: Some(file), ..self }
     }
 
     /// The verifier for the file's content, if that is usable and has changed.
-    fn replacement(&self) -> Option<Self> {
+    fn reload(&self) -> Option<Self> {
         let pem = std::fs::read(self.file.as_ref()?).ok()?;
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().ok()?;
         (!trusted.is_empty() && trusted != self.trusted).then(|| Self::trusting(trusted).ok())?
@@ -74,7 +74,7 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(roots) = &self.roots else { return Ok(ServerCertVerified::assertion()) };
-        if let Some(replacement) = self.replacement() {
+        if let Some(replacement) = self.reload() {
             return replacement.verify_server_cert(leaf, intermediates, name, &[], now);
         }
         let parsed = ParsedCertificate::try_from(leaf)?;

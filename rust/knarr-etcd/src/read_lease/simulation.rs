@@ -7,7 +7,7 @@ use std::time::Duration;
 use knarr_base::{Instant, Revision, Rng, SeededRng};
 
 use super::{CERTAIN, Gate, Step};
-use crate::election::Group;
+use crate::group::Group;
 
 const MASTERS: usize = 3;
 const TTL_MS: u64 = 3_000;
@@ -137,7 +137,7 @@ struct World {
     certain: Duration,
     etcd: Etcd,
     masters: Vec<Master>,
-    /// On their way: when etcd executes them, and the master with its number of starts.
+    /// The calls in flight: when etcd executes each, the master, and the master's number of starts.
     calls: Vec<(u64, usize, u64, Call)>,
     starts: [u64; MASTERS],
     /// The newest revision that anybody has seen.
@@ -178,7 +178,7 @@ impl World {
         self.calls.push((due, me, self.starts[me], call));
     }
 
-    fn act(&mut self, me: usize) {
+    fn step_master(&mut self, me: usize) {
         let master = &mut self.masters[me];
         for answer in std::mem::take(&mut master.answers) {
             match answer {
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Whether everything that was seen is in the memory of a master that reads from it.
-    fn holds(&mut self) -> bool {
+    fn reads_are_current(&mut self) -> bool {
         let now = Instant(self.now * 1_000_000);
         for (me, master) in self.masters.iter().enumerate() {
             if master.paused_until <= self.now && master.group.reads_until(&name(me)) > now {
@@ -251,14 +251,14 @@ impl World {
             if faults && self.random.chance(0.002) {
                 self.restart(me);
             }
-            if !self.holds() {
+            if !self.reads_are_current() {
                 return false;
             }
             if self.masters[me].paused_until <= now {
-                self.act(me);
+                self.step_master(me);
             }
         }
-        self.holds()
+        self.reads_are_current()
     }
 }
 

@@ -24,11 +24,11 @@ use crate::sample::{Failure, Sample, call, revision_in, send};
 use crate::watch::{Figures, Nobody, Watch, chance};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
-const TOGETHER: usize = 256;
+const CONCURRENCY_MAX: usize = 256;
 /// The interval of the loop that visits the nodes.
-const STEP: Duration = Duration::from_millis(10);
+const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval of a node's own status reports (the kubelet's nodeStatusReportFrequency).
-const REPORT: Duration = Duration::from_secs(300);
+const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The duration of a Lease, in renewals (the kubelet has 40 s and 10 s).
 const RENEWALS_OF_A_LEASE: f64 = 4.0;
@@ -48,8 +48,8 @@ pub struct Plan {
     pub watches: Vec<Template>,
     /// The number of connections for all nodes.
     pub connections: usize,
-    /// Whether those other watches begin without the existing objects, as if the node had listed them long ago. They are
-    /// then opened once all nodes of an `add` are registered.
+    /// Whether the other watches skip the existing objects, as if the node had listed them long ago. They are then
+    /// opened once all nodes of an `add` are registered.
     pub listed: bool,
     /// After a failover, a node tries its first master again at a random time between these seconds.
     pub return_seconds: (u64, u64),
@@ -124,10 +124,10 @@ pub(crate) struct Fleet {
     stopped: AtomicBool,
 }
 
-/// See the module. Ends when dropped; its objects stay.
+/// A set of hollow nodes. Dropping it stops them, but leaves their API objects.
 pub struct Nodes {
     fleet: Arc<Fleet>,
-    beat: Mutex<Option<AbortHandle>>,
+    heartbeat: Mutex<Option<AbortHandle>>,
 }
 
 impl Drop for Nodes {
@@ -143,19 +143,19 @@ impl Nodes {
         let watches = std::iter::once(pods).chain(plan.watches.iter().cloned()).map(Arc::new).collect();
         let fleet = Arc::new(Fleet {
             plan,
-            room: Semaphore::new(TOGETHER),
+            room: Semaphore::new(CONCURRENCY_MAX),
             client,
             clients: Mutex::default(),
             watches,
             nodes: RwLock::default(),
-            figures: Arc::new(Figures::new(TOGETHER)),
+            figures: Arc::new(Figures::new(CONCURRENCY_MAX)),
             ahead: AtomicI64::new(0),
             addresses: AtomicU32::new(0),
             revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         });
-        let beat = tokio::spawn(fleet.clone().beat()).abort_handle();
-        Self { fleet, beat: Mutex::new(Some(beat)) }
+        let heartbeat = tokio::spawn(fleet.clone().heartbeat()).abort_handle();
+        Self { fleet, heartbeat: Mutex::new(Some(heartbeat)) }
     }
 
     pub fn figures(&self) -> &Figures {
@@ -179,7 +179,7 @@ impl Nodes {
             let mut work = JoinSet::new();
             let mut outcome = Ok(());
             for number in first..first.saturating_add(count) {
-                if work.len() >= TOGETHER
+                if work.len() >= CONCURRENCY_MAX
                     && let Some(Ok(Err(failure))) = work.join_next().await
                 {
                     outcome = outcome.and(Err(failure));
@@ -239,8 +239,8 @@ impl Nodes {
 
     pub fn stop(&self) {
         self.fleet.stopped.store(true, Ordering::Relaxed);
-        if let Some(beat) = self.beat.lock().take() {
-            beat.abort();
+        if let Some(heartbeat) = self.heartbeat.lock().take() {
+            heartbeat.abort();
         }
         for node in self.fleet.nodes.write().drain(..) {
             node.silence();
@@ -298,10 +298,10 @@ impl Fleet {
         });
         let body = object.fill(number);
         let made = send(node.client(), &call(Method::POST, "/api/v1/nodes".to_owned(), body, TIMEOUT)).await;
-        exists(made.map(drop))?;
+        ignore_conflict(made.map(drop))?;
         let path = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases".to_owned();
         let made = send(node.client(), &call(Method::POST, path, self.lease(&node, 0), TIMEOUT)).await;
-        exists(made.map(|answer| node.revision.store(revision_in(&answer.body), Ordering::Relaxed)))?;
+        ignore_conflict(made.map(|answer| node.revision.store(revision_in(&answer.body), Ordering::Relaxed)))?;
         self.revision.fetch_max(node.revision.load(Ordering::Relaxed), Ordering::Relaxed);
         self.nodes.write().push(node.clone());
         if !self.plan.listed {
@@ -335,15 +335,15 @@ impl Fleet {
     }
 
     /// Visits the nodes in turn to renew their Leases and, less often, to report their status.
-    async fn beat(self: Arc<Self>) {
+    async fn heartbeat(self: Arc<Self>) {
         let mut last = Instant::now();
-        let mut hands = [(0.0, self.plan.renewal), (0.0, REPORT)];
+        let mut cursors = [(0.0, self.plan.renewal), (0.0, REPORT_INTERVAL)];
         loop {
-            tokio::time::sleep(STEP).await;
+            tokio::time::sleep(TICK_INTERVAL).await;
             let passed = last.elapsed();
             last += passed;
-            for (which, (hand, round)) in hands.iter_mut().enumerate() {
-                for node in self.passed(hand, passed.as_secs_f64() / round.as_secs_f64()) {
+            for (which, (cursor, round)) in cursors.iter_mut().enumerate() {
+                for node in self.advance_cursor(cursor, passed.as_secs_f64() / round.as_secs_f64()) {
                     let fleet = self.clone();
                     if which == 0 {
                         tokio::spawn(fleet.renew(node));
@@ -355,13 +355,13 @@ impl Fleet {
         }
     }
 
-    /// Moves on by a part of the round: visits the next nodes, each at most once.
-    fn passed(&self, hand: &mut f64, part: f64) -> Vec<Arc<Node>> {
+    /// Advances the cursor by a fraction of a round, and returns the nodes that it passed, each at most once.
+    fn advance_cursor(&self, cursor: &mut f64, part: f64) -> Vec<Arc<Node>> {
         let nodes = self.nodes.read();
-        let to = *hand + part.min(1.0) * nodes.len() as f64;
-        let found = (hand.ceil() as usize..to.ceil() as usize).map(|at| nodes[at % nodes.len()].clone());
+        let to = *cursor + part.min(1.0) * nodes.len() as f64;
+        let found = (cursor.ceil() as usize..to.ceil() as usize).map(|at| nodes[at % nodes.len()].clone());
         let found = found.filter(|node| node.works()).collect();
-        *hand = if nodes.is_empty() { 0.0 } else { to % nodes.len() as f64 };
+        *cursor = if nodes.is_empty() { 0.0 } else { to % nodes.len() as f64 };
         found
     }
 
@@ -424,8 +424,8 @@ impl Fleet {
     }
 }
 
-/// The objects of a node that comes back already exist.
-fn exists(made: Result<(), Failure>) -> Result<(), Failure> {
+/// Ignores a conflict, because the objects of a returning node already exist.
+fn ignore_conflict(made: Result<(), Failure>) -> Result<(), Failure> {
     match made {
         Err(Failure { code: 409, .. }) => Ok(()),
         other => other,

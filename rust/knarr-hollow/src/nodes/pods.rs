@@ -23,7 +23,7 @@ use crate::watch::Listener;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay between attempts of a write that no later change of the pod would trigger again.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const STRATEGIC: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
 #[derive(Deserialize)]
@@ -113,7 +113,7 @@ impl Pods {
         Self { fleet, node, stages: Vec::new(), rest: Vec::new() }
     }
 
-    fn line(&mut self, line: &[u8]) {
+    fn handle_line(&mut self, line: &[u8]) {
         // Bookmarks and errors contain no pod, and require nothing.
         let Ok(Event { kind, object: pod }) = serde_json::from_slice(line) else { return };
         let uid = hash(&pod.metadata.uid);
@@ -122,7 +122,9 @@ impl Pods {
             "DELETED" => return self.stages.retain(|(known, _)| *known != uid),
             _ => return,
         }
-        let Some((stage, wait, work)) = next(&pod, self.fleet.plan.pod_start, || self.fleet.address()) else { return };
+        let Some((stage, wait, work)) = next_step(&pod, self.fleet.plan.pod_start, || self.fleet.address()) else {
+            return;
+        };
         match self.stages.iter_mut().find(|(known, _)| *known == uid) {
             Some((_, done)) if *done >= stage => return,
             Some((_, done)) => *done = stage,
@@ -137,15 +139,15 @@ impl Pods {
 }
 
 impl Listener for Pods {
-    fn anew(&mut self) {
+    fn on_reset(&mut self) {
         self.stages = Vec::new();
     }
 
-    fn opened(&mut self) {
+    fn on_open(&mut self) {
         self.rest = Vec::new();
     }
 
-    fn told(&mut self, chunk: &[u8]) {
+    fn on_chunk(&mut self, chunk: &[u8]) {
         let mut rest = std::mem::take(&mut self.rest);
         let mut lines = chunk.split_inclusive(|byte| *byte == b'\n');
         if !rest.is_empty()
@@ -153,13 +155,13 @@ impl Listener for Pods {
         {
             rest.extend_from_slice(first);
             if rest.ends_with(b"\n") {
-                self.line(&rest);
+                self.handle_line(&rest);
                 rest = Vec::new();
             }
         }
         for line in lines {
             if line.ends_with(b"\n") {
-                self.line(line);
+                self.handle_line(line);
             } else {
                 rest = line.to_vec();
             }
@@ -174,13 +176,13 @@ fn hash(text: &str) -> u64 {
 }
 
 /// A write that is due later. It is built when it is sent, because it contains the time.
-enum Work {
+enum PodWrite {
     Delete { path: String, uid: String },
     Report { path: String, uid: String, containers: Vec<[String; 2]>, address: u32, exit: Option<i32> },
 }
 
 /// The next step of a pod, and when it is due.
-fn next(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option<(Stage, Duration, Work)> {
+fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option<(Stage, Duration, PodWrite)> {
     let meta = &pod.metadata;
     let path = format!("/api/v1/namespaces/{}/pods/{}", meta.namespace, meta.name);
     let uid = meta.uid.to_string();
@@ -188,7 +190,7 @@ fn next(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option
     let is_tracked = meta.finalizers.iter().any(|name| name == JOB_TRACKING);
     let (stage, wait, exit) = match &*pod.status.phase {
         "Pending" | "Running" if is_deleted && is_tracked => (Stage::Stopping, Duration::ZERO, Some(KILLED)),
-        _ if is_deleted => return Some((Stage::Deleting, Duration::ZERO, Work::Delete { path, uid })),
+        _ if is_deleted => return Some((Stage::Deleting, Duration::ZERO, PodWrite::Delete { path, uid })),
         "Pending" => (Stage::Starting, start, None),
         "Running" => {
             let given = meta.annotations.as_ref()?;
@@ -199,33 +201,34 @@ fn next(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> Option
         _ => return None,
     };
     let containers = pod.spec.containers.iter().map(|each| [each.name.to_string(), each.image.to_string()]).collect();
-    let work = Work::Report { path: path + "/status", uid, containers, address: address(), exit };
+    let work = PodWrite::Report { path: path + "/status", uid, containers, address: address(), exit };
     Some((stage, wait, work))
 }
 
-/// Writes it, and retries while the server is away. An error response means that the pod is gone or was replaced.
-async fn write(fleet: &Fleet, node: &Node, work: Work) {
+/// Sends a write, and retries while the server is unavailable. Any other error means that the pod is gone or was
+/// replaced.
+async fn write(fleet: &Fleet, node: &Node, work: PodWrite) {
     while node.works() && !fleet.stopped() {
         let call = request(&work, &fleet.now(), node.number);
         let sent = {
             // The semaphore is never closed.
-            let _place = fleet.room.acquire().await;
+            let _permit = fleet.room.acquire().await;
             send(node.client(), &call).await
         };
         match sent {
-            Err(Failure { code: 0 | 429 | 500.., .. }) => tokio::time::sleep(RETRY).await,
+            Err(Failure { code: 0 | 429 | 500.., .. }) => tokio::time::sleep(RETRY_PAUSE).await,
             Ok(_) | Err(_) => return,
         }
     }
 }
 
-fn request(work: &Work, now: &str, node: u32) -> Call {
+fn request(work: &PodWrite, now: &str, node: u32) -> Call {
     match work {
-        Work::Delete { path, uid } => {
+        PodWrite::Delete { path, uid } => {
             let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
             call(Method::DELETE, path.clone(), options.to_string(), TIMEOUT)
         }
-        Work::Report { path, uid, containers, address, exit } => {
+        PodWrite::Report { path, uid, containers, address, exit } => {
             let status = status(uid, containers, *address, *exit, now, node);
             let body = json!({"metadata": {"uid": uid}, "status": status}).to_string();
             Call { content_type: STRATEGIC, ..call(Method::PATCH, path.clone(), body, TIMEOUT) }
@@ -296,7 +299,7 @@ mod tests {
 
     fn decided(text: &str) -> Option<(Stage, Duration, Value)> {
         let event: Event<'_> = serde_json::from_str(text).expect("an event");
-        let (stage, wait, work) = next(&event.object, Duration::from_secs(3), || 1)?;
+        let (stage, wait, work) = next_step(&event.object, Duration::from_secs(3), || 1)?;
         let body = request(&work, "now", 1).body;
         Some((stage, wait, serde_json::from_slice(&body).expect("JSON")))
     }

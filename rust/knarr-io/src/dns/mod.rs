@@ -21,18 +21,18 @@ use self::shares::{Client, Clients, Pool};
 
 /// How many datagrams may wait for their tenant's turn. Those beyond a client's share are dropped, and it retries.
 const QUEUED_MAX: usize = 4096;
-/// The same for queries that wait for an upstream server.
+/// How many queries may wait for an upstream server.
 const FORWARDED_MAX: usize = 1536;
 /// How many TCP connections may be open at the same time.
 const STREAMS_MAX: usize = 768;
-/// After an answer that took longer, the socket is read and other tenants go first.
+/// After an answer that takes longer than this, the task yields to the socket and to other tenants.
 const SLOW_ANSWER: Duration = Duration::from_micros(200);
-/// For the datagrams that arrive meanwhile. The kernel grants at most `net.core.rmem_max`.
+/// The size of the UDP receive buffer. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
 /// How long to wait for an upstream server before trying the next one.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a client may take to send a query or to read a response (RFC 7766, 6.2.3: on the order of seconds).
-const STREAM_IDLE: Duration = Duration::from_secs(10);
+const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 const MESSAGE_BYTES_MAX: usize = 65_535;
 
 /// The state that all sockets share.
@@ -40,7 +40,7 @@ struct Shared {
     index: RwLock<Index>,
     zone: String,
     upstreams: RwLock<Upstreams<SocketAddr>>,
-    spin: AtomicU32,
+    rotation: AtomicU32,
     answered: AtomicU64,
     forwarded: AtomicU64,
     clients: RwLock<Clients>,
@@ -62,7 +62,7 @@ impl DnsServer {
             index: RwLock::new(Index::default()),
             zone: zone.to_ascii_lowercase(),
             upstreams: RwLock::new(Upstreams::new(Vec::new())),
-            spin: AtomicU32::new(0),
+            rotation: AtomicU32::new(0),
             answered: AtomicU64::new(0),
             forwarded: AtomicU64::new(0),
             clients: RwLock::default(),
@@ -78,8 +78,11 @@ impl DnsServer {
         let datagrams = UdpSocket::bind(address).await?;
         socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
         let streams = TcpListener::bind(datagrams.local_addr()?).await?;
-        tokio::spawn(stopped(self.stop.subscribe(), serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
-        tokio::spawn(stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
+        tokio::spawn(run_until_stopped(
+            self.stop.subscribe(),
+            serve_datagrams(self.shared.clone(), Arc::new(datagrams)),
+        ));
+        tokio::spawn(run_until_stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
         Ok(())
     }
 
@@ -98,7 +101,7 @@ impl DnsServer {
         change(&mut self.shared.index.write());
     }
 
-    /// (queries answered here, queries forwarded), since the start.
+    /// The numbers of answered and of forwarded queries since the start.
     pub fn counts(&self) -> (u64, u64) {
         (self.shared.answered.load(Ordering::Relaxed), self.shared.forwarded.load(Ordering::Relaxed))
     }
@@ -111,7 +114,7 @@ impl Drop for DnsServer {
 }
 
 /// Run `work` until the server is dropped.
-async fn stopped(mut stop: watch::Receiver<bool>, work: impl Future<Output = ()>) {
+async fn run_until_stopped(mut stop: watch::Receiver<bool>, work: impl Future<Output = ()>) {
     tokio::select! {
         () = work => {}
         _ = stop.wait_for(|stop| *stop) => {}
@@ -121,7 +124,7 @@ async fn stopped(mut stop: watch::Receiver<bool>, work: impl Future<Output = ()>
 async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0u8; 4096];
     loop {
-        // if a client has gone, the next receive reports it as an error; others are not affected
+        // If a client has gone, the next receive reports an error, which does not affect other clients.
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
         let client = shared.clients.read().get(from.ip());
         let Some(slot) = shared.queued.take(&client) else { continue };
@@ -157,10 +160,10 @@ async fn serve_stream(shared: &Shared, client: &Client, mut stream: TcpStream) -
     // Otherwise the kernel keeps megabytes for each client that does not read.
     socket2::SockRef::from(&stream).set_send_buffer_size(MESSAGE_BYTES_MAX)?;
     loop {
-        let query = timeout(STREAM_IDLE, read_message(&mut stream)).await??;
+        let query = timeout(STREAM_IDLE_TIMEOUT, read_message(&mut stream)).await??;
         let answer = shared.answer(client, &query, Transport::Tcp).await;
         let Some(reply) = shared.complete(client, answer, &query, Transport::Tcp).await else { return Ok(()) };
-        timeout(STREAM_IDLE, write_message(&mut stream, &reply)).await??;
+        timeout(STREAM_IDLE_TIMEOUT, write_message(&mut stream, &reply)).await??;
     }
 }
 
@@ -168,9 +171,9 @@ impl Shared {
     /// A tenant has one query answered at a time, so its expensive ones delay mostly itself.
     async fn answer(&self, client: &Client, query: &[u8], transport: Transport) -> Answer {
         let _turn = client.tenant.turn.lock().await;
-        let (spin, began) = (self.spin.fetch_add(1, Ordering::Relaxed), Instant::now());
+        let (rotation, began) = (self.rotation.fetch_add(1, Ordering::Relaxed), Instant::now());
         self.answered.fetch_add(1, Ordering::Relaxed);
-        let answer = answer(&self.index.read(), &self.zone, query, transport, spin);
+        let answer = answer(&self.index.read(), &self.zone, query, transport, rotation);
         if began.elapsed() > SLOW_ANSWER {
             tokio::task::yield_now().await;
         }
@@ -182,15 +185,21 @@ impl Shared {
         match answer {
             Answer::Reply(reply) => Some(reply),
             Answer::Drop => None,
-            wanting => Box::pin(self.forward(client, wanting, query, transport)).await,
+            incomplete => Box::pin(self.forward(client, incomplete, query, transport)).await,
         }
     }
 
     /// The response of the first upstream server that answers.
-    async fn forward(&self, client: &Client, wanting: Answer, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    async fn forward(
+        &self,
+        client: &Client,
+        incomplete: Answer,
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
         self.forwarded.fetch_add(1, Ordering::Relaxed);
         let _slot = self.forwarding.take(client)?;
-        match wanting {
+        match incomplete {
             Answer::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
                 Some(more) => Some(joined(&reply, &more, bytes_max)),
                 None => Some(reply),
@@ -205,7 +214,7 @@ impl Shared {
     async fn ask_upstream(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let upstreams = self.upstreams.read().servers(query).to_vec();
         for upstream in upstreams {
-            let asked = timeout(UPSTREAM_TIMEOUT, ask(upstream, query, transport)).await;
+            let asked = timeout(UPSTREAM_TIMEOUT, query_server(upstream, query, transport)).await;
             if let Ok(Ok(reply)) = asked {
                 return Some(reply);
             }
@@ -215,7 +224,7 @@ impl Shared {
 }
 
 /// Ask one server, with the same transport as the client, so that truncation means the same on both sides.
-async fn ask(upstream: SocketAddr, query: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
+async fn query_server(upstream: SocketAddr, query: &[u8], transport: Transport) -> io::Result<Vec<u8>> {
     if transport == Transport::Tcp {
         let mut stream = TcpStream::connect(upstream).await?;
         write_message(&mut stream, query).await?;
@@ -230,7 +239,7 @@ async fn ask(upstream: SocketAddr, query: &[u8], transport: Transport) -> io::Re
     loop {
         buffer.clear();
         let length = socket.recv_buf(&mut buffer).await?;
-        // check that it is a response with the id of the query
+        // Accept only a response that has the query's id.
         if length >= 12 && buffer[..2] == query[..2] && buffer[2] & 0x80 != 0 {
             return Ok(buffer);
         }

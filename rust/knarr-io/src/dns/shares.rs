@@ -39,8 +39,8 @@ impl Clients {
     }
 }
 
-/// A client gets a slot while more are free than it and its tenant hold together. So a client has at most a third, and
-/// a tenant half, of what the others have left.
+/// Slots that clients share. A client gets one only while the free slots outnumber its own plus its tenant's. So a
+/// client holds at most a third, and a tenant half, of what the others leave free.
 #[derive(Clone)]
 pub(super) struct Pool(Arc<Mutex<Counts>>);
 

@@ -1,4 +1,4 @@
-//! Where members are now, if that is not the address in the membership.
+//! The current addresses of members that have moved.
 //!
 //! A new address has to be committed like any change, but for that the members must first reach each other. So a
 //! member is called back at the address from which it called, and the owner can name addresses at the start.
@@ -8,23 +8,23 @@ use std::collections::BTreeMap;
 use knarr_base::MemberId;
 use knarr_raft::{Change, Member, Membership};
 
-struct Moved {
+struct AddressOverride {
     address: String,
-    /// None: the member itself has announced it. Otherwise the owner gave it in place of this one. It may be mistyped,
-    /// so it is never committed, and holds only until the membership has another.
+    /// The committed address that the owner overrode; None if the member announced the new one itself. An override may
+    /// be mistyped, so it is never committed, and it ends when the committed address changes.
     replaces: Option<String>,
 }
 
 /// The members whose address differs from that in the membership.
 #[derive(Default)]
-pub(crate) struct Addresses(BTreeMap<MemberId, Moved>);
+pub(crate) struct Addresses(BTreeMap<MemberId, AddressOverride>);
 
 impl Addresses {
-    /// given: addresses by name.
+    /// `given` maps members' names to the addresses that the owner configured.
     pub fn new(membership: &Membership, given: &BTreeMap<String, String>) -> Self {
         let moved = |member: &Member| {
             let address = given.get(&member.name).filter(|address| **address != member.address)?.clone();
-            Some((member.id, Moved { address, replaces: Some(member.address.clone()) }))
+            Some((member.id, AddressOverride { address, replaces: Some(member.address.clone()) }))
         };
         Self(membership.members.iter().filter_map(moved).collect())
     }
@@ -34,12 +34,12 @@ impl Addresses {
         self.0.get(&member.id).map_or(&member.address, |moved| &moved.address)
     }
 
-    /// A member says that it listens at `address`.
+    /// Records the address that a member announced.
     pub fn announce(&mut self, id: MemberId, address: &str) {
-        self.0.insert(id, Moved { address: address.to_owned(), replaces: None });
+        self.0.insert(id, AddressOverride { address: address.to_owned(), replaces: None });
     }
 
-    /// Forgets what the membership has caught up with.
+    /// Drops the overrides that the membership has made obsolete.
     pub fn prune(&mut self, membership: &Membership) {
         self.0.retain(|id, moved| match membership.get(*id) {
             Some(member) => {
@@ -49,7 +49,7 @@ impl Addresses {
         });
     }
 
-    /// The next change that brings the membership up to date. A learner is described once it votes.
+    /// The next change that commits a new address. A learner's address is committed only after its promotion.
     pub fn next_change(&self, membership: &Membership) -> Option<Change> {
         self.0.iter().filter(|(_, moved)| moved.replaces.is_none()).find_map(|(id, moved)| {
             let member = membership.get(*id).filter(|member| member.voter && member.address != moved.address)?;

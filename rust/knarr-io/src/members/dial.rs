@@ -1,6 +1,7 @@
 //! The client side of a connection between members: it connects, sends Hello, and then the messages of the Raft thread.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncWriteExt, BufWriter};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tracing::{debug, info, warn};
 
 use super::frame::{self, Stream};
 use super::tls::Connection;
@@ -20,6 +22,8 @@ use super::{Context, Input};
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// An outage is logged at this number of consecutive failures: after 2 s if they are immediate.
+const OUTAGE_FAILURES: u64 = 8;
 /// Bytes of a snapshot file per message.
 const PIECE_BYTES: usize = 1 << 20;
 
@@ -45,20 +49,39 @@ async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result
 /// Sends messages to a member until its route is dropped.
 pub async fn carry(context: Arc<Context>, to: MemberId, address: String, mut messages: mpsc::Receiver<Vec<u8>>) {
     let mut pause = PAUSE_MIN;
+    let mut failures = 0;
     loop {
-        match dial(&context, to, &address).await {
+        let error = match dial(&context, to, &address).await {
             Ok(Connection { stream, trust }) => {
                 let connected = std::time::Instant::now();
                 let (reader, writer) = tokio::io::split(stream);
-                let speaking = trust.limit(async { Ok(speak(writer, &mut messages).await) });
-                tokio::select! {
-                    ended = speaking => if matches!(ended, Ok(true)) { return },
-                    () = listen(&context, reader) => {}
-                }
+                let writing = trust.limit(async { Ok(write_messages(writer, &mut messages).await) });
+                let log_recovery = async {
+                    tokio::time::sleep(PAUSE_MAX).await;
+                    if std::mem::take(&mut failures) >= OUTAGE_FAILURES {
+                        info!(member = context.member.0, peer = to.0, address, "connected to peer again");
+                    }
+                    std::future::pending().await
+                };
+                let refusal = tokio::select! {
+                    ended = writing => if matches!(ended, Ok(true)) { return } else { None },
+                    refusal = read_refusal(&context, reader) => refusal,
+                    never = log_recovery => never,
+                };
                 // A member that refuses this one closes each connection at once.
                 pause = if connected.elapsed() > PAUSE_MAX { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
+                std::io::Error::other(close_reason(refusal))
             }
-            Err(_) => pause = (pause * 2).min(PAUSE_MAX),
+            Err(error) => {
+                pause = (pause * 2).min(PAUSE_MAX);
+                error
+            }
+        };
+        failures += 1;
+        if failures == OUTAGE_FAILURES {
+            warn!(member = context.member.0, peer = to.0, address, %error, "cannot connect to peer");
+        } else {
+            debug!(member = context.member.0, peer = to.0, address, %error, "connection to peer failed");
         }
         (context.inbox)(Input::Unreachable(to));
         tokio::time::sleep(pause).await;
@@ -71,7 +94,7 @@ pub async fn carry(context: Arc<Context>, to: MemberId, address: String, mut mes
 }
 
 /// Writes messages as they arrive, and flushes once for all that are waiting. Returns true if the route was dropped.
-async fn speak(writer: impl tokio::io::AsyncWrite + Unpin, messages: &mut mpsc::Receiver<Vec<u8>>) -> bool {
+async fn write_messages(writer: impl tokio::io::AsyncWrite + Unpin, messages: &mut mpsc::Receiver<Vec<u8>>) -> bool {
     let mut writer = BufWriter::with_capacity(64 << 10, writer);
     while let Some(message) = messages.recv().await {
         let mut next = Some(message);
@@ -89,20 +112,44 @@ async fn speak(writer: impl tokio::io::AsyncWrite + Unpin, messages: &mut mpsc::
 }
 
 /// The other side sends nothing, except a reason when it closes the connection.
-async fn listen(context: &Context, mut reader: impl AsyncRead + Unpin) {
-    let Ok((frame::REFUSAL, body)) = frame::read(&mut reader).await else { return };
-    if Refusal::decode(body).is_ok_and(|refusal| refusal == Refusal::REMOVED) {
+async fn read_refusal(context: &Context, mut reader: impl AsyncRead + Unpin) -> Option<Refusal> {
+    let Ok((frame::REFUSAL, body)) = frame::read(&mut reader).await else { return None };
+    let refusal = Refusal::decode(body).ok()?;
+    if refusal == Refusal::REMOVED {
         (context.inbox)(Input::Removed);
+    }
+    Some(refusal)
+}
+
+fn close_reason(refusal: Option<Refusal>) -> &'static str {
+    match refusal {
+        Some(Refusal::ANOTHER_CLUSTER) => "the peer belongs to another cluster",
+        Some(Refusal::REMOVED) => "this member was removed from the group",
+        Some(Refusal::ANOTHER_MEMBER) => "another member has that address, or a copy of this member is connected",
+        _ => "the connection was closed",
     }
 }
 
 /// Sends a snapshot file in pieces, over a separate connection, then the message that offers it.
-pub async fn carry_file(context: Arc<Context>, to: MemberId, address: String, message: Vec<u8>, file: Box<dyn File>) {
-    let whole = match dial(&context, to, &address).await {
-        Ok(Connection { stream, trust }) => trust.limit(send_file(stream, &message, file)).await.is_ok(),
-        Err(_) => false,
+pub async fn carry_file(
+    context: Arc<Context>,
+    to: MemberId,
+    address: String,
+    message: Vec<u8>,
+    file: Box<dyn File>,
+    failed: Arc<AtomicBool>,
+) {
+    let result = match dial(&context, to, &address).await {
+        Ok(Connection { stream, trust }) => trust.limit(send_file(stream, &message, file)).await,
+        Err(error) => Err(error),
     };
-    (context.inbox)(Input::Sent(to, whole));
+    let failed_before = failed.swap(result.is_err(), Ordering::Relaxed);
+    match &result {
+        Ok(()) => info!(member = context.member.0, peer = to.0, address, "snapshot sent"),
+        Err(_) if failed_before => {}
+        Err(error) => warn!(member = context.member.0, peer = to.0, address, %error, "cannot send a snapshot"),
+    }
+    (context.inbox)(Input::Sent(to, result.is_ok()));
 }
 
 async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dyn File>) -> std::io::Result<()> {

@@ -3,11 +3,13 @@
 use std::io::{Error, ErrorKind};
 
 use bytes::Bytes;
+use knarr_base::limits;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 /// The maximum size of a frame: a message with one entry (at most a megabyte and one transaction), or a piece of a
 /// snapshot.
 const FRAME_BYTES_MAX: usize = 16 << 20;
+const _: () = assert!(limits::ENTRY_BYTES_MAX + limits::TXN_BYTES_MAX < FRAME_BYTES_MAX);
 
 pub const HELLO: u8 = 1;
 pub const REFUSAL: u8 = 2;

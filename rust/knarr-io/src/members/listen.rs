@@ -23,11 +23,11 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The number of open connections from each member, and the address that it gave.
-type Open = Arc<Mutex<BTreeMap<MemberId, (usize, String)>>>;
+type OpenConnections = Arc<Mutex<BTreeMap<MemberId, (usize, String)>>>;
 
 /// Accepts connections until the runtime ends.
 pub async fn accept(context: Arc<Context>, listener: TcpListener) {
-    let open = Open::default();
+    let open = OpenConnections::default();
     loop {
         match listener.accept().await {
             Ok((stream, _)) => {
@@ -38,15 +38,15 @@ pub async fn accept(context: Arc<Context>, listener: TcpListener) {
     }
 }
 
-async fn serve(context: Arc<Context>, open: Open, stream: TcpStream) {
+async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) {
     // Detect callers whose host was cut off. Otherwise they would count as connected forever, and nobody would notice
     // when they disconnect later.
     let _ = stream.set_nodelay(true).and_then(|()| super::notice_silence(&stream));
-    let greeted = timeout(HELLO_TIMEOUT, greet(&context, &open, stream)).await;
-    // An unknown caller, or a member that was refused and told why.
+    let greeted = timeout(HELLO_TIMEOUT, handshake(&context, &open, stream)).await;
+    // The caller is unknown, or it was rejected and has received the reason.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
     // However the connection ends, it is no longer counted.
-    let _ = trust.limit(hear(&context, stream)).await;
+    let _ = trust.limit(receive_frames(&context, stream)).await;
     let last = {
         let mut open = open.lock();
         let (count, _) = open.entry(from).or_default();
@@ -60,7 +60,7 @@ async fn serve(context: Arc<Context>, open: Open, stream: TcpStream) {
 
 /// Counts a connection. False if that member is connected from another address: the caller is a copy of it, or it has
 /// just moved, and its old connections will time out.
-fn admit(open: &Open, from: MemberId, address: &str) -> bool {
+fn register_connection(open: &OpenConnections, from: MemberId, address: &str) -> bool {
     let mut open = open.lock();
     let (count, known) = open.entry(from).or_default();
     if *count > 0 && known != address {
@@ -71,8 +71,12 @@ fn admit(open: &Open, from: MemberId, address: &str) -> bool {
     true
 }
 
-/// Checks who calls, and counts the connection.
-async fn greet(context: &Context, open: &Open, stream: TcpStream) -> std::io::Result<(Connection, MemberId)> {
+/// Authenticates the caller and counts the connection.
+async fn handshake(
+    context: &Context,
+    open: &OpenConnections,
+    stream: TcpStream,
+) -> std::io::Result<(Connection, MemberId)> {
     let Connection { mut stream, trust } = context.credentials.accept(stream).await?;
     let (kind, body) = frame::read(&mut stream).await?;
     let hello = Hello::decode(body).map_err(std::io::Error::other)?;
@@ -89,7 +93,7 @@ async fn greet(context: &Context, open: &Open, stream: TcpStream) -> std::io::Re
         } else if membership.removed(from) {
             Some(Refusal::REMOVED)
         } else {
-            (!admit(open, from, &hello.address)).then_some(Refusal::ANOTHER_MEMBER)
+            (!register_connection(open, from, &hello.address)).then_some(Refusal::ANOTHER_MEMBER)
         }
     };
     if let Some(refusal) = refusal {
@@ -101,7 +105,7 @@ async fn greet(context: &Context, open: &Open, stream: TcpStream) -> std::io::Re
     Ok((Connection { stream, trust }, from))
 }
 
-async fn hear(context: &Context, mut stream: Box<dyn Stream>) -> std::io::Result<()> {
+async fn receive_frames(context: &Context, mut stream: Box<dyn Stream>) -> std::io::Result<()> {
     let mut incoming: Option<Incoming> = None;
     loop {
         match frame::read(&mut stream).await? {

@@ -18,6 +18,7 @@ mod tls;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -37,15 +38,17 @@ const ROUTE_MESSAGES_MAX: usize = 1_024;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// After this time without a confirmation from the other side, a connection counts as broken. So a host that was cut
 /// off is reconnected soon after it is back, not minutes later.
-const UNCONFIRMED_MAX: Duration = Duration::from_secs(3);
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of keep-alive probes on a silent connection.
-const QUESTION_PAUSE: Duration = Duration::from_secs(1);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Close the connection when the other host is gone, whether data is being sent or only awaited.
 fn notice_silence(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     let socket = socket2::SockRef::from(stream);
-    socket.set_tcp_user_timeout(Some(UNCONFIRMED_MAX))?;
-    socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(QUESTION_PAUSE).with_interval(QUESTION_PAUSE))
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
+    socket.set_tcp_keepalive(
+        &socket2::TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL),
+    )
 }
 
 /// The settings for a member of a group with several members.
@@ -57,7 +60,8 @@ pub struct Options {
     pub address: SocketAddr,
     /// The certificates of the cluster's members; None: no encryption, for a trusted network.
     pub tls: Option<TlsFiles>,
-    /// A certificate and CA for members that have none of `tls` yet. They are used while that certificate's file exists.
+    /// A certificate and CA for members that have none of `tls` yet. They are used while that certificate's file
+    /// exists.
     pub legacy_tls: Option<TlsFiles>,
     /// The member's identity, as given by a member of the group that it joins; None creates a new group.
     pub invitation: Option<Identity>,
@@ -68,8 +72,7 @@ pub struct Options {
 /// Events from the connections for the Raft thread.
 pub(crate) enum Input {
     Message(Bytes),
-    /// A snapshot arrived, with the message that offers it. The sender of the response is notified when the snapshot
-    /// was processed.
+    /// A snapshot arrived, with the message that offers it. The channel is signalled once it has been processed.
     Snapshot(Bytes, Received, oneshot::Sender<()>),
     /// A member connected, with its highest feature level and its address.
     Called {
@@ -104,6 +107,8 @@ pub(crate) struct Context {
 struct Route {
     address: String,
     queue: mpsc::Sender<Vec<u8>>,
+    /// Whether the last snapshot could not be sent. Repeated failures are not logged.
+    snapshot_failed: Arc<AtomicBool>,
 }
 
 /// The connections to all other members. Dropping it closes them.
@@ -117,7 +122,7 @@ pub(crate) struct Members {
 impl Members {
     /// Listens at `address`. Errors: listening at the address is not possible, or no thread can be started.
     pub fn start(context: Context, address: SocketAddr, addresses: Addresses) -> std::io::Result<Self> {
-        // First of all, because a runtime must not be dropped inside another one.
+        // Bind first: an error after the runtime exists would drop it, which is not allowed inside another runtime.
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -130,7 +135,7 @@ impl Members {
         runtime.spawn(async move {
             match tokio::net::TcpListener::from_std(listener) {
                 Ok(listener) => listen::accept(listening, listener).await,
-                Err(error) => eprintln!("knarr: store: cannot listen for other members: {error}"),
+                Err(error) => tracing::error!(%error, "cannot listen for other members"),
             }
         });
         Ok(Self { context, routes: BTreeMap::new(), addresses, runtime: Some(runtime) })
@@ -146,7 +151,7 @@ impl Members {
     }
 
     fn reroute(&mut self, membership: &Membership) {
-        // Announced again, in case the membership had this address only in passing.
+        // Announce the own address again, because a replayed membership may have had it only temporarily.
         self.addresses.announce(self.context.member, &self.context.address);
         self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {
@@ -155,7 +160,7 @@ impl Members {
             None => !membership.removed(*id),
         });
         for member in &membership.members {
-            self.reach(member.id, &self.address_of(member));
+            self.ensure_route(member.id, &self.address_of(member));
         }
     }
 
@@ -177,18 +182,18 @@ impl Members {
         }
         self.addresses.announce(by, address);
         self.routes.retain(|id, route| *id != by || route.address == address);
-        self.reach(by, address);
+        self.ensure_route(by, address);
         let membership = self.context.membership.read().clone();
         self.reroute(&membership);
     }
 
     /// Opens a route to a member if there is none.
-    fn reach(&mut self, id: MemberId, address: &str) {
+    fn ensure_route(&mut self, id: MemberId, address: &str) {
         let Some(runtime) = self.runtime.as_ref().filter(|_| id != self.context.member) else { return };
         self.routes.entry(id).or_insert_with(|| {
             let (queue, messages) = mpsc::channel(ROUTE_MESSAGES_MAX);
             runtime.spawn(dial::carry(self.context.clone(), id, address.to_owned(), messages));
-            Route { address: address.to_owned(), queue }
+            Route { address: address.to_owned(), queue, snapshot_failed: Arc::default() }
         });
     }
 }
@@ -204,7 +209,14 @@ impl Net for Members {
 
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>) {
         if let (Some(route), Some(runtime)) = (self.routes.get(&to), &self.runtime) {
-            runtime.spawn(dial::carry_file(self.context.clone(), to, route.address.clone(), message, file));
+            runtime.spawn(dial::carry_file(
+                self.context.clone(),
+                to,
+                route.address.clone(),
+                message,
+                file,
+                route.snapshot_failed.clone(),
+            ));
         } else {
             (self.context.inbox)(Input::Sent(to, false)); // otherwise Raft would wait for it forever
         }

@@ -20,7 +20,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 use super::frame::Stream;
 
 /// The organization in a member's certificate; nodes and users never get one with it.
-const MEMBERS: &str = "knarr:masters";
+const MEMBER_ORGANIZATION: &str = "knarr:masters";
 /// A caller offers this protocol (ALPN) to ask for the current certificate. Members of feature level 4 offer none.
 const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
 /// How often a connection that was made with a legacy certificate checks that the file still exists.
@@ -38,16 +38,9 @@ pub struct TlsFiles {
 }
 
 /// A certificate or key is not usable, or the peer is not a member.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct TlsError(pub String);
-
-impl fmt::Display for TlsError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for TlsError {}
 
 impl From<TlsError> for std::io::Error {
     fn from(error: TlsError) -> Self {
@@ -55,14 +48,14 @@ impl From<TlsError> for std::io::Error {
     }
 }
 
-struct Loaded {
+struct KeyMaterial {
     roots: Arc<RootCertStore>,
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 }
 
 impl TlsFiles {
-    fn load(&self) -> Result<Loaded, TlsError> {
+    fn load(&self) -> Result<KeyMaterial, TlsError> {
         let unusable = |path: &PathBuf, why: &dyn fmt::Display| TlsError(format!("{}: {why}", path.display()));
         let read = |path: &PathBuf| std::fs::read(path).map_err(|error| unusable(path, &error));
         let chain_of = |path: &PathBuf| -> Result<Vec<_>, TlsError> {
@@ -75,7 +68,7 @@ impl TlsFiles {
             roots.add(certificate).map_err(|error| unusable(&self.ca, &error))?;
         }
         let key = PrivateKeyDer::from_pem_slice(&read(&self.key)?).map_err(|error| unusable(&self.key, &error))?;
-        Ok(Loaded { roots: Arc::new(roots), chain: chain_of(&self.certificate)?, key })
+        Ok(KeyMaterial { roots: Arc::new(roots), chain: chain_of(&self.certificate)?, key })
     }
 
     /// Whether the files can be used. Errors say which one cannot.
@@ -84,7 +77,7 @@ impl TlsFiles {
     }
 
     fn client(&self) -> Result<ClientConfig, TlsError> {
-        let Loaded { roots, chain, key } = self.load()?;
+        let KeyMaterial { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let config =
@@ -93,7 +86,7 @@ impl TlsFiles {
     }
 
     fn server(&self) -> Result<ServerConfig, TlsError> {
-        let Loaded { roots, chain, key } = self.load()?;
+        let KeyMaterial { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
@@ -111,7 +104,11 @@ fn require_member(chain: Option<&[CertificateDer<'_>]>) -> Result<(), TlsError> 
     let leaf = chain.and_then(<[_]>::first).ok_or_else(refused)?;
     let (_, leaf) = x509_parser::parse_x509_certificate(leaf).map_err(|_| refused())?;
     let mut organizations = leaf.subject().iter_organization();
-    if organizations.any(|name| name.as_str().is_ok_and(|name| name == MEMBERS)) { Ok(()) } else { Err(refused()) }
+    if organizations.any(|name| name.as_str().is_ok_and(|name| name == MEMBER_ORGANIZATION)) {
+        Ok(())
+    } else {
+        Err(refused())
+    }
 }
 
 /// An established connection.
@@ -123,14 +120,14 @@ pub struct Connection {
 /// How long the peer of a connection is trusted.
 pub enum Trust {
     Permanent,
-    /// While this file has all of these CAs.
+    /// The peer is trusted while this file contains all of these CAs.
     Authorities(PathBuf, Vec<CertificateDer<'static>>),
-    /// While this legacy certificate exists.
+    /// The peer is trusted while this legacy certificate exists.
     Legacy(PathBuf),
 }
 
 /// The certificates in a file; None if it is unusable or has none.
-fn authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
+fn read_authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
     let found: Vec<_> = CertificateDer::pem_slice_iter(&std::fs::read(path).ok()?).collect::<Result<_, _>>().ok()?;
     (!found.is_empty()).then_some(found)
 }
@@ -138,14 +135,14 @@ fn authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
 impl Trust {
     /// Call this before the handshake, so that a CA that is removed meanwhile ends the connection.
     fn of(files: &TlsFiles) -> Self {
-        Self::Authorities(files.ca.clone(), authorities(&files.ca).unwrap_or_default())
+        Self::Authorities(files.ca.clone(), read_authorities(&files.ca).unwrap_or_default())
     }
 
-    async fn ended(&self) {
+    async fn wait_until_revoked(&self) {
         match self {
             Self::Permanent => std::future::pending().await,
             Self::Authorities(path, known) => {
-                while authorities(path).is_none_or(|now| known.iter().all(|each| now.contains(each))) {
+                while read_authorities(path).is_none_or(|now| known.iter().all(|each| now.contains(each))) {
                     tokio::time::sleep(CA_CHECK_INTERVAL).await;
                 }
             }
@@ -161,7 +158,7 @@ impl Trust {
     pub async fn limit<T>(&self, work: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
         tokio::select! {
             result = work => result,
-            () = self.ended() => Err(TlsError("the connection's CA is no longer trusted".to_owned()).into()),
+            () = self.wait_until_revoked() => Err(TlsError("the connection's CA is no longer trusted".to_owned()).into()),
         }
     }
 }
@@ -200,7 +197,7 @@ impl Credentials {
         Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
     }
 
-    /// The server side.
+    /// The server side of a new connection.
     pub async fn accept(&self, stream: TcpStream) -> std::io::Result<Connection> {
         let Some(current) = &self.current else {
             return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });

@@ -5,7 +5,8 @@
 //!   store --sink--> pending (newest change of each object) --take--> Driver --bind, write--> machinery --> store
 //! ```
 //!
-//! Every master has a scheduler, but only the leader's places pods. Every write contains the term in which it was decided.
+//! Every master has a scheduler, but only the leader's places pods. Every write contains the term in which it was
+//! decided.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ const PAGE: usize = 1000;
 /// Binds many pods as the scheduler's user, after authorization. The term is the one in which the decision was made.
 pub type Bind = Arc<dyn Fn(Term, Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> + Send + Sync>;
 
-/// What the scheduler is connected to.
+/// The parts of the server that the scheduler uses.
 pub struct Wiring {
     pub machinery: Arc<Machinery>,
     pub api: Arc<dyn Api>,
@@ -68,19 +69,19 @@ impl SchedulerThread {
         let store = machinery.store().clone();
         store.subscribe(feed.clone());
         let woken = feed.clone();
-        let following = runtime.spawn(async move {
+        let leader_watch = runtime.spawn(async move {
             let mut standing = store.standing();
             loop {
                 woken.wake();
                 standing = store.standing_after(standing).await;
             }
         });
-        let inside = Inside { machinery, api, bind, user, feed, pods, events, claims, volumes, following };
+        let inside = LocalCluster { machinery, api, bind, user, feed, pods, events, claims, volumes, leader_watch };
         Ok(Self::drive(Arc::new(inside), Setup { clock, rng, runtime, options }))
     }
 }
 
-struct Inside {
+struct LocalCluster {
     machinery: Arc<Machinery>,
     api: Arc<dyn Api>,
     bind: Bind,
@@ -91,17 +92,17 @@ struct Inside {
     claims: Option<Arc<KindEntry>>,
     volumes: Option<Arc<KindEntry>>,
     /// Wakes the scheduler when another member becomes the leader.
-    following: tokio::task::JoinHandle<()>,
+    leader_watch: tokio::task::JoinHandle<()>,
 }
 
-impl Drop for Inside {
+impl Drop for LocalCluster {
     fn drop(&mut self) {
-        self.following.abort();
+        self.leader_watch.abort();
     }
 }
 
 /// The newest change of each key, with its revision; None if the object was deleted.
-type Pending = BTreeMap<Bytes, (Revision, Option<Arc<Record>>)>;
+type PendingChanges = BTreeMap<Bytes, (Revision, Option<Arc<Record>>)>;
 
 /// Changes that the scheduler has not seen yet.
 #[derive(Default)]
@@ -109,9 +110,9 @@ struct Feed {
     /// The names that pods may have as their scheduler.
     names: Vec<Str>,
     kinds: Vec<(Subject, Arc<KindEntry>)>,
-    /// Older changes were part of the initial read.
+    /// The revision of the initial read. Changes up to it are skipped.
     known: AtomicU64,
-    pending: Mutex<Pending>,
+    pending: Mutex<PendingChanges>,
     changed: Condvar,
     /// Whether to check everything again although no object has changed.
     woken: AtomicBool,
@@ -162,7 +163,7 @@ impl Feed {
         self.changed.notify();
     }
 
-    /// Passes one object on.
+    /// Decodes one object and passes it to `each`.
     fn tell(&self, key: &Bytes, record: Option<&Record>, each: Each<'_>) {
         let Some((subject, kind)) = self.kind_of(key) else { return };
         let object = record.and_then(|record| stored::to_value_without_owners(&record.value, record.mod_revision).ok());
@@ -171,7 +172,7 @@ impl Feed {
     }
 }
 
-impl Cluster for Inside {
+impl Cluster for LocalCluster {
     /// Each page is read in its newest state, because history may be compacted during a long load. `take` passes on
     /// every change since the first page.
     fn load(&self, each: Each<'_>) {
@@ -232,7 +233,7 @@ impl Cluster for Inside {
     }
 }
 
-impl Inside {
+impl LocalCluster {
     /// The request for a write, and the code if it succeeds. None: the server lacks the kind.
     fn request(&self, term: Term, write: Write) -> Option<(Request, u16)> {
         let options = Options { field_manager: Str::from("kube-scheduler"), term: Some(term), ..Options::default() };

@@ -16,7 +16,7 @@ use knarr_value::Str;
 const ATTEMPT_BOUNDS: [f64; 15] = doubling(0.001);
 const POD_BOUNDS: [f64; 20] = doubling(0.01);
 const ATTEMPTS: [&str; 15] = ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15+"];
-/// In the order of `Scheduler::pending`.
+/// The names of the queues, in the order of `Scheduler::pending`.
 const QUEUES: [&str; 3] = ["active", "backoff", "unschedulable"];
 
 pub struct Metrics {
@@ -38,7 +38,7 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// In Prometheus' text format.
+    /// Renders the metrics in Prometheus' text format.
     pub fn render(&self) -> String {
         let mut text = String::new();
         let out = &mut text;
@@ -84,7 +84,7 @@ impl Recorder {
         Self { metrics, pods: BTreeMap::new() }
     }
 
-    /// The search for one pod or gang has ended.
+    /// Records a finished search for one pod or gang.
     pub fn searched(&mut self, profile: &Str, outcomes: &[Outcome], began: Instant, now: Instant) {
         let seconds = now.since(began).as_secs_f64();
         self.metrics.algorithm.observe(seconds);
@@ -108,7 +108,7 @@ impl Recorder {
         }
     }
 
-    /// A pod that had a node was bound there, or could not be.
+    /// Records the result of a binding.
     pub fn finished(&mut self, assignment: &Assignment, bound: bool, now: Instant) {
         let key = (assignment.namespace.clone(), assignment.name.clone());
         let Some(attempts) = self.pods.remove(&key) else { return };

@@ -36,7 +36,7 @@ const BATCH: usize = 256;
 /// Maximum number of Events and conditions being written at once. Beyond it, Events are dropped, like event recorders
 /// do.
 const WRITES_MAX: usize = 2048;
-/// The longest sleep of the thread, so that it stops quickly.
+/// The timeout of an idle wait. A change, a new leader or a stop wakes the thread earlier.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
 /// The name in Events, whatever the profile.
 const NAME: &str = "default-scheduler";
@@ -44,7 +44,7 @@ const NAME: &str = "default-scheduler";
 /// The pause after a panic, so that a repeated one does not fill the log.
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
-/// Receives objects in their current state: what it is, namespace, name, and None if it was deleted.
+/// Receives an object's kind, namespace, name and current state, which is None if it was deleted.
 pub type Each<'a> = &'a mut dyn FnMut(Subject, &str, &str, Option<&Value>);
 
 /// An API server, as the scheduler sees it.
@@ -56,7 +56,7 @@ pub trait Cluster: Send + Sync {
     /// have begun to lead.
     fn take(&self, limit: Duration, each: Each<'_>);
 
-    /// `load` and `take` return soon from now on.
+    /// Makes current and later calls of `load` and `take` return promptly.
     fn stop(&self);
 
     /// The term in which this scheduler places pods; None if another one does.
@@ -65,7 +65,7 @@ pub trait Cluster: Send + Sync {
     /// Binds pods. Returns for each of them whether it succeeded.
     fn bind(&self, term: Term, assignments: &[Assignment]) -> BoxFuture<Vec<bool>>;
 
-    /// Returns whether it succeeded.
+    /// Executes a write, and returns whether it succeeded.
     fn write(&self, term: Term, write: Write) -> BoxFuture<bool>;
 }
 
@@ -125,12 +125,12 @@ impl SchedulerThread {
         let metrics = Arc::new(Metrics::default());
         let (of_thread, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
         let work = move || Driver::new(&setup, &of_thread, &stopped, &recorded).run();
-        let tell = |why: &str| {
-            eprintln!("knarr: scheduler: panicked, restarting: {why}");
+        let on_panic = |why: &str| {
+            tracing::error!(thread = "knarr-scheduler", error = why, "thread panicked, restarting");
             std::thread::sleep(PANIC_PAUSE);
         };
         let thread = std::thread::Builder::new().name("knarr-scheduler".into());
-        let thread = thread.spawn(move || restarting(work, tell)).ok();
+        let thread = thread.spawn(move || restarting(work, on_panic)).ok();
         SchedulerThread { metrics, cluster, stop, thread }
     }
 }
@@ -152,7 +152,7 @@ struct Driver {
     runtime: Handle,
     stop: Arc<AtomicBool>,
     /// The last message about a pod without a node: (uid, message) by namespace and name.
-    told: BTreeMap<(Str, Str), (Str, String)>,
+    last_failures: BTreeMap<(Str, Str), (Str, String)>,
     writing: Arc<AtomicUsize>,
     recorder: Recorder,
 }
@@ -165,7 +165,7 @@ impl Driver {
             clock: setup.clock.clone(),
             runtime: setup.runtime.clone(),
             stop: stop.clone(),
-            told: BTreeMap::new(),
+            last_failures: BTreeMap::new(),
             writing: Arc::new(AtomicUsize::new(0)),
             recorder: Recorder::new(metrics.clone()),
         }
@@ -187,12 +187,12 @@ impl Driver {
                 self.recorder.searched(profile, outcomes, std::mem::replace(&mut began, now), now);
             });
             if !outcomes.is_empty() {
-                self.carry_out(term, outcomes);
+                self.execute(term, outcomes);
             }
         }
     }
 
-    /// How long there is nothing to do if nothing changes.
+    /// How long the thread may sleep if nothing changes.
     fn sleep(&self) -> Duration {
         if self.cluster.term().is_none() {
             return SLEEP_MAX;
@@ -207,19 +207,19 @@ impl Driver {
         self.scheduler.change(subject, namespace, name, object);
         if subject == Subject::Pod && object.is_none() {
             let pod = (Str::from(namespace), Str::from(name));
-            self.told.remove(&pod);
+            self.last_failures.remove(&pod);
             self.recorder.deleted(&pod);
         }
     }
 
-    fn carry_out(&mut self, term: Term, outcomes: Vec<Outcome>) {
+    fn execute(&mut self, term: Term, outcomes: Vec<Outcome>) {
         let mut assigned = Vec::new();
         for outcome in outcomes {
             match outcome {
                 Outcome::Assigned(assignment) => assigned.push(assignment),
                 Outcome::Chosen(choice) => self.write_reservations(term, choice),
-                Outcome::Failed(failure) => self.tell_failure(term, failure),
-                Outcome::Unschedulable(why) => self.tell_unschedulable(term, why, "Unschedulable"),
+                Outcome::Failed(failure) => self.report_failure(term, failure),
+                Outcome::Unschedulable(why) => self.report_unschedulable(term, why, "Unschedulable"),
                 Outcome::Released(Release { pods, message }) => self.release(term, &pods, &message),
             }
         }
@@ -230,11 +230,11 @@ impl Driver {
         let now = self.clock.now();
         for (assignment, bound) in assigned.into_iter().zip(results) {
             self.recorder.finished(&assignment, bound, now);
-            self.told.remove(&(assignment.namespace.clone(), assignment.name.clone()));
+            self.last_failures.remove(&(assignment.namespace.clone(), assignment.name.clone()));
             if bound {
-                self.tell_scheduled(term, &assignment);
+                self.report_scheduled(term, &assignment);
             } else {
-                // deleted or bound by somebody else meanwhile: the change for that will arrive
+                // The pod was deleted or bound elsewhere meanwhile. The feed will deliver that change.
                 self.scheduler.forget(&assignment, now);
             }
         }
@@ -260,35 +260,35 @@ impl Driver {
             if !self.runtime.block_on(self.cluster.write(term, write)) {
                 self.scheduler.forget(&assignment, self.clock.now());
                 let why = format!("cannot update {what}: it has changed, or the request was refused");
-                return self.tell_failure(term, Failure::of_volumes(assignment, &why));
+                return self.report_failure(term, Failure::of_volumes(assignment, &why));
             }
         }
     }
 
-    fn tell_failure(&mut self, term: Term, failure: Failure) {
+    fn report_failure(&mut self, term: Term, failure: Failure) {
         self.recorder.finished(&failure.assignment, false, self.clock.now());
         let Failure { assignment: Assignment { namespace, name, uid, .. }, message } = failure;
         let why = Unschedulable { namespace, name, uid, message, nominated: None, victims: Vec::new() };
-        self.tell_unschedulable(term, why, "SchedulerError");
+        self.report_unschedulable(term, why, "SchedulerError");
     }
 
-    fn tell_scheduled(&self, term: Term, assignment: &Assignment) {
+    fn report_scheduled(&self, term: Term, assignment: &Assignment) {
         let Assignment { namespace, name, uid, node } = assignment;
         let message = format!("Successfully assigned {namespace}/{name} to {node}");
         self.record(term, (namespace, name, uid), "Normal", "Scheduled", "Binding", &message);
     }
 
-    /// reason: of the condition PodScheduled.
-    fn tell_unschedulable(&mut self, term: Term, why: Unschedulable, reason: &str) {
+    /// `reason` goes into the condition PodScheduled.
+    fn report_unschedulable(&mut self, term: Term, why: Unschedulable, reason: &str) {
         let Unschedulable { namespace, name, uid, message, nominated, victims } = why;
         if !self.preempt(term, &uid, &victims) {
             self.scheduler.reconsider();
         }
-        let said = (uid.clone(), message.clone());
-        if nominated.is_none() && self.told.get(&(namespace.clone(), name.clone())) == Some(&said) {
+        let failure = (uid.clone(), message.clone());
+        if nominated.is_none() && self.last_failures.get(&(namespace.clone(), name.clone())) == Some(&failure) {
             return;
         }
-        self.told.insert((namespace.clone(), name.clone()), said);
+        self.last_failures.insert((namespace.clone(), name.clone()), failure);
         self.record(term, (&namespace, &name, &uid), "Warning", "FailedScheduling", "Scheduling", &message);
         let condition = map([
             ("type", "PodScheduled".into()),
@@ -339,10 +339,10 @@ impl Driver {
                 ("message", Value::from(format!("{NAME}: {why}").as_str())),
                 ("lastTransitionTime", Value::from(self.clock.wall().rfc3339().as_str())),
             ]);
-            let say = status_patch(&namespace, &name, &uid, map([("conditions", Value::List(vec![condition]))]));
+            let patch = status_patch(&namespace, &name, &uid, map([("conditions", Value::List(vec![condition]))]));
             let cluster = self.cluster.clone();
             self.runtime.spawn(async move {
-                cluster.write(term, say).await && cluster.write(term, Write::Evict { namespace, name, uid }).await
+                cluster.write(term, patch).await && cluster.write(term, Write::Evict { namespace, name, uid }).await
             })
         });
         let ending: Vec<_> = ending.collect();

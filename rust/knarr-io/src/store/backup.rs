@@ -9,15 +9,15 @@ use knarr_base::{Disk, DiskError, DiskErrorKind, Rng, Term};
 use knarr_raft::{Identity, Snapshot};
 use knarr_store::Machine;
 
-use crate::store::driver::write_snapshot;
+use crate::store::maintenance::write_snapshot;
 use crate::store::{LocalStore, OpenError};
 use crate::system::disk::DirectoryDisk;
 use crate::system::rng::SystemRng;
 
 /// The name of the saved file while a store is created from it.
-const SAVED: &str = "saved.tmp";
+const RESTORE_FILE: &str = "saved.tmp";
 /// The interval for checking whether a snapshot is complete.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl LocalStore {
     /// Saves everything that was acknowledged before this call to a new file with mode 0600. Blocks until it is written
@@ -35,7 +35,7 @@ impl LocalStore {
                 return Err(std::io::Error::other("the store is closed"));
             }
             self.shared.tell(|queue| queue.snapshot = true);
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         };
         // Open the file before a newer one replaces it; it stays readable.
         let mut from = std::fs::File::open(self.dir.join(newest))?;
@@ -46,8 +46,9 @@ impl LocalStore {
         file.sync_all()
     }
 
-    /// Makes `dir`, which must be empty or missing, a store with the state that [`LocalStore::save`] wrote: the first
-    /// member of a new group, whose id it returns. skipped: for [`Machine::skip_revisions`], or 0.
+    /// Creates the first member of a new group in `dir`, which must be empty or missing, from a file that
+    /// [`LocalStore::save`] wrote. Returns the group's id. `skipped` is passed to [`Machine::skip_revisions`] unless it
+    /// is 0.
     ///
     /// Errors: [`OpenError`]; a damaged file is refused with the offset.
     pub fn restore(dir: &Path, saved: &Path, name: &str, address: &str, skipped: u64) -> Result<u64, OpenError> {
@@ -57,14 +58,14 @@ impl LocalStore {
         if !disk.list().map_err(disk_failed)?.is_empty() {
             return Err(OpenError::Foreign { dir: dir.to_owned() });
         }
-        let copied =
-            std::fs::copy(saved, dir.join(SAVED)).and_then(|_| std::fs::File::open(dir.join(SAVED))?.sync_all());
+        let copied = std::fs::copy(saved, dir.join(RESTORE_FILE))
+            .and_then(|_| std::fs::File::open(dir.join(RESTORE_FILE))?.sync_all());
         copied.map_err(|error| {
             let kind = DiskErrorKind::Other(error.to_string());
             disk_failed(DiskError { operation: "copy", file: saved.display().to_string(), kind })
         })?;
-        let founder = founder(name, address);
-        knarr_replica::found(&disk, SAVED, &founder, skipped).map_err(failed)?;
+        let founder = new_identity(name, address);
+        knarr_replica::found(&disk, RESTORE_FILE, &founder, skipped).map_err(failed)?;
         Ok(founder.founders.cluster)
     }
 
@@ -80,7 +81,7 @@ impl LocalStore {
             DiskErrorKind::Locked => OpenError::Locked { dir: dir.to_owned() },
             _ => disk_failed(error),
         })?;
-        let (founder, rng) = (founder(name, address), Box::new(SystemRng::new()));
+        let (founder, rng) = (new_identity(name, address), Box::new(SystemRng::new()));
         knarr_replica::recover(Arc::new(disk), knarr_raft::Options::alone(), &founder, rng).map_err(failed)?;
         Ok(founder.founders.cluster)
     }
@@ -116,6 +117,6 @@ fn write_state(machine: &Machine, scratch: &Path) -> std::io::Result<String> {
     newest.map(|(name, _)| name).ok_or_else(|| std::io::Error::other("the snapshot is missing"))
 }
 
-fn founder(name: &str, address: &str) -> Identity {
+fn new_identity(name: &str, address: &str) -> Identity {
     Identity::founder(SystemRng::new().next_u64(), name, address)
 }

@@ -1,21 +1,20 @@
-//! Two threads: one runs a member of the store, the other does background work that nobody waits for.
+//! The Raft thread, which runs a member of the store.
 //!
 //! While the Raft thread syncs, new commands arrive. It then takes all of them, lets the member combine them into
 //! entries of at most a megabyte, and writes these with one sync. So the batches grow with the number of writers. A
 //! single member sleeps while there is nothing to do; a member of a group also wakes up for each tick. If the disk
 //! fails or the log is inconsistent, the process ends, because only the log can restore its state.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use knarr_base::limits::{TICK_MS, UNHURRIED_SYNC_MS};
 use knarr_base::net::Nobody;
-use knarr_base::{Clock, Disk, DiskErrorKind, Instant, LogIndex, Net, Revision};
-use knarr_raft::{Change, Membership, Snapshot, SnapshotWriter, snapshot};
+use knarr_base::{Clock, Disk, LogIndex, Net};
+use knarr_raft::{Change, Membership, Snapshot};
 use knarr_replica::{MemberStatus, Replica};
-use knarr_store::{Answer, Bounds, Command, KeySpace, Lessor, Machine, Pin, Standing, StoreError, encode_command};
+use knarr_store::{Answer, Bounds, KeySpace, Lessor, Machine, Pin, Standing, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
@@ -24,34 +23,30 @@ use crate::system::condvar::Condvar;
 
 pub(crate) type Reply = oneshot::Sender<Result<Answer, StoreError>>;
 
-/// The pause after a snapshot that failed because the disk was full.
-const FULL_PAUSE: Duration = Duration::from_secs(1);
-/// The pause between two early compactions, in which the log applies the first one.
-const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
 /// How long a leader that shuts down waits for its successor.
-const HAND_OVER: Duration = Duration::from_secs(1);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a member's new address is proposed again.
-const DESCRIBE_PAUSE: Duration = Duration::from_millis(500);
+const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// In place of [`UNHURRIED_SYNC_MS`] in a group, where each entry costs a sync and messages on every member.
-const UNHURRIED_IN_GROUP: Duration = Duration::from_millis(25);
-/// So many commands that could wait are worth an entry at once.
-const UNHURRIED_MAX: usize = 32;
+/// Replaces [`DEFERRED_SYNC_MS`] in a group, where each entry costs a sync and messages on every member.
+const GROUP_SYNC_DELAY: Duration = Duration::from_millis(25);
+/// Once this many deferrable commands are queued, they are written without further delay.
+const DEFERRABLE_MAX: usize = 32;
 
 /// A command on its way to the log.
 pub(crate) struct Proposal {
     pub command: Vec<u8>,
     /// None: nobody waits (compaction, expiry).
     pub reply: Option<Reply>,
-    /// Whether its caller can wait longer.
-    pub unhurried: bool,
+    /// Whether the command may be delayed to share a sync with others.
+    pub deferrable: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Queue {
     pub proposals: Vec<Proposal>,
-    /// How many of them can wait longer.
-    pub unhurried: usize,
+    /// How many of the proposals are deferrable.
+    pub deferrable: usize,
     pub reads: Vec<Reply>,
     pub inputs: Vec<Input>,
     pub changes: Vec<Change>,
@@ -59,7 +54,7 @@ pub(crate) struct Queue {
     pub waiting: usize,
     pub bytes: usize,
     pub closed: bool,
-    /// Another is to lead.
+    /// A transfer of leadership was requested.
     pub hand_over: bool,
     /// Somebody has requested a snapshot.
     pub snapshot: bool,
@@ -75,15 +70,15 @@ impl Queue {
     pub fn push(&mut self, proposal: Proposal) {
         self.waiting += 1;
         self.bytes += proposal.command.len();
-        self.unhurried += usize::from(proposal.unhurried);
+        self.deferrable += usize::from(proposal.deferrable);
         self.proposals.push(proposal);
     }
 
     pub fn proposals_can_wait(&self) -> bool {
-        self.proposals.len() == self.unhurried && self.unhurried < UNHURRIED_MAX && !self.closed
+        self.proposals.len() == self.deferrable && self.deferrable < DEFERRABLE_MAX && !self.closed
     }
 
-    /// Whether the queue contains only commands that can wait longer.
+    /// Whether the queue contains only deferrable commands.
     fn has_time(&self) -> bool {
         self.proposals_can_wait()
             && self.reads.is_empty()
@@ -142,16 +137,16 @@ pub(crate) struct Counters {
     pub entries: AtomicU64,
     pub syncs: AtomicU64,
     pub snapshots: AtomicU64,
-    /// Also those that failed.
+    /// The number of finished snapshots, including failed ones.
     pub snapshots_ended: AtomicU64,
     pub log_bytes: AtomicU64,
     pub audits: AtomicU64,
     pub audit_failures: AtomicU64,
 }
 
-/// Ends the process. A member whose log or state is not what it should be must not respond to anybody.
-fn fatal(message: &str, error: &dyn std::fmt::Display) -> ! {
-    eprintln!("knarr: store: {message}: {error}");
+/// Ends the process, because a member with an inconsistent log or state must not serve requests.
+pub(super) fn fatal(message: &str, error: &dyn std::fmt::Display) -> ! {
+    tracing::error!(%error, "{message}");
     std::process::abort();
 }
 
@@ -179,18 +174,18 @@ pub(crate) struct Driver {
 impl Driver {
     pub fn run(mut self) {
         let tick = Duration::from_millis(TICK_MS);
-        self.show(true);
+        self.publish_status(true);
         loop {
-            let taken = self.next(tick);
+            let taken = self.wait_for_work(tick);
             let passed = self.ticked.elapsed().as_millis() as u64 / TICK_MS;
             if passed > 0 {
                 self.ticked += Duration::from_millis(passed * TICK_MS);
                 self.replica.tick(passed);
-                self.describe_moved();
+                self.propose_address_change();
             }
-            let mut looked_at = Vec::new();
+            let mut acknowledgements = Vec::new();
             for input in taken.inputs {
-                looked_at.extend(self.hear(input));
+                acknowledgements.extend(self.handle_input(input));
             }
             for change in taken.changes {
                 // The caller checks the membership, and asks again.
@@ -209,7 +204,7 @@ impl Driver {
                 }
             }
             self.work();
-            looked_at.into_iter().for_each(|answer: oneshot::Sender<()>| {
+            acknowledgements.into_iter().for_each(|answer: oneshot::Sender<()>| {
                 let _ = answer.send(()); // the sender may have disconnected
             });
             if let Some((snapshot, pin, bytes)) = taken.finished {
@@ -224,7 +219,7 @@ impl Driver {
                 let _ = reply.send(number); // the caller may have stopped waiting
             }
             self.start_tasks(taken.snapshot);
-            self.show(passed > 0);
+            self.publish_status(passed > 0);
             if taken.closed {
                 self.hand_over(tick);
                 if let Err(error) = self.replica.close() {
@@ -236,8 +231,8 @@ impl Driver {
     }
 
     /// Proposes the new address of a member. Raft may drop the change, so this is repeated until it is committed.
-    fn describe_moved(&mut self) {
-        if self.described.elapsed() >= DESCRIBE_PAUSE
+    fn propose_address_change(&mut self) {
+        if self.described.elapsed() >= ADDRESS_RETRY_INTERVAL
             && self.replica.standing().serves
             && let Some(change) = self.members.as_ref().and_then(Members::address_change)
         {
@@ -246,7 +241,7 @@ impl Driver {
         }
     }
 
-    /// Starts what is due on the maintenance thread, which ends after this one.
+    /// Sends due tasks to the maintenance thread, which outlives the Raft thread.
     fn start_tasks(&mut self, wants_snapshot: bool) {
         let bounds = *self.shared.bounds.lock();
         let is_full = |space| self.shared.machine.usage(space).history_bytes > bounds.history_bytes_max;
@@ -259,11 +254,11 @@ impl Driver {
         }
     }
 
-    /// Waits for something to do. Commands that can wait stay in the queue until others come, or their time is up.
-    fn next(&mut self, tick: Duration) -> Queue {
+    /// Waits for work. Deferrable commands stay in the queue until an urgent one arrives or their delay is over.
+    fn wait_for_work(&mut self, tick: Duration) -> Queue {
         let next_tick = self.replica.needs_ticks().then(|| self.ticked + tick);
         let alone = self.replica.membership().members.len() == 1;
-        let due = self.taken + if alone { Duration::from_millis(UNHURRIED_SYNC_MS) } else { UNHURRIED_IN_GROUP };
+        let due = self.taken + if alone { Duration::from_millis(UNHURRIED_SYNC_MS) } else { GROUP_SYNC_DELAY };
         let mut queue = self.shared.queue.lock();
         while queue.has_time() {
             let woken = match next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min() {
@@ -280,7 +275,7 @@ impl Driver {
         }
         let mut left = Queue { waiting: queue.waiting, bytes: queue.bytes, closed: queue.closed, ..Queue::default() };
         if queue.proposals_can_wait() && now < due {
-            (left.proposals, left.unhurried) = (std::mem::take(&mut queue.proposals), queue.unhurried);
+            (left.proposals, left.deferrable) = (std::mem::take(&mut queue.proposals), queue.deferrable);
         } else if !queue.proposals.is_empty() {
             self.taken = now;
         }
@@ -288,7 +283,7 @@ impl Driver {
     }
 
     /// Processes what a connection received. Returns whom to notify after it has been processed.
-    fn hear(&mut self, input: Input) -> Option<oneshot::Sender<()>> {
+    fn handle_input(&mut self, input: Input) -> Option<oneshot::Sender<()>> {
         match input {
             // Invalid messages are treated like lost ones.
             Input::Message(message) => {
@@ -345,8 +340,8 @@ impl Driver {
         }
     }
 
-    /// Publishes this member's state. `all`: including what changes all the time.
-    fn show(&mut self, all: bool) {
+    /// Publishes this member's state. With `all`, it also refreshes the members' lag and liveness.
+    fn publish_status(&mut self, all: bool) {
         let standing = self.replica.standing();
         let leads = standing.leads && !self.shared.standing.borrow().leads;
         if leads {
@@ -360,13 +355,13 @@ impl Driver {
         });
         self.shared.counters.log_bytes.store(self.replica.group().log_bytes(), Ordering::Relaxed);
         let membership = self.replica.membership();
-        let grown = self.shared.group.lock().membership != *membership;
-        if (all || grown)
+        let reconfigured = self.shared.group.lock().membership != *membership;
+        if (all || reconfigured)
             && let Some(members) = &mut self.members
         {
             members.update(membership);
         }
-        if all || changed || grown {
+        if all || changed || reconfigured {
             let mut group = self.shared.group.lock();
             group.membership.clone_from(membership);
             group.lost_entry = self.replica.group().lost_entry();
@@ -383,7 +378,7 @@ impl Driver {
         if !self.replica.group().leads() || !self.replica.hand_over() {
             return;
         }
-        while self.replica.group().leads() && begun.elapsed() < HAND_OVER {
+        while self.replica.group().leads() && begun.elapsed() < TRANSFER_TIMEOUT {
             self.work();
             let inputs = {
                 let mut queue = self.shared.queue.lock();
@@ -393,161 +388,9 @@ impl Driver {
                 std::mem::take(&mut queue.inputs)
             };
             for input in inputs {
-                self.hear(input);
+                self.handle_input(input);
             }
         }
         self.work();
     }
-}
-
-/// Whether maintenance can be tried again later: the disk is full, or somebody is deleting the directory. The state in
-/// memory may then be the last copy, so the process must not end.
-fn can_wait(error: &knarr_base::DiskError) -> bool {
-    matches!(error.kind, DiskErrorKind::Full | DiskErrorKind::NotFound)
-}
-
-/// The maintenance thread. It handles snapshots, spare segments, history and leases.
-pub(crate) struct Maintenance {
-    pub shared: Arc<Shared>,
-    pub tasks: std::sync::mpsc::Receiver<Task>,
-    pub spare: Box<dyn Fn() -> Result<(), knarr_base::DiskError> + Send>,
-    pub history: Duration,
-    pub interval: Duration,
-    /// Time between two audits.
-    pub audit: Duration,
-}
-
-impl Maintenance {
-    pub fn run(self) {
-        // When each revision was current, oldest first. Anything older than `history` is compacted.
-        let mut samples: [VecDeque<(Instant, Revision)>; 2] = Default::default();
-        let mut audited = self.shared.clock.now();
-        let mut looked = std::time::Instant::now();
-        self.make_spare();
-        loop {
-            match self.tasks.recv_timeout(self.interval.saturating_sub(looked.elapsed())) {
-                Ok(Task::ShrinkHistory) => {
-                    self.shrink_history();
-                    if looked.elapsed() < self.interval {
-                        continue;
-                    }
-                }
-                Ok(Task::Snapshot(snapshot, pin)) => {
-                    let bytes = match write_snapshot(&*self.shared.disk, &self.shared.machine, &snapshot, &pin) {
-                        Ok(bytes) => Some(bytes),
-                        Err(error) if can_wait(&error) => {
-                            eprintln!("knarr: store: cannot write a snapshot; the log grows until it can: {error}");
-                            let _ = snapshot::discard(&*self.shared.disk); // or with the next one
-                            std::thread::sleep(FULL_PAUSE);
-                            None
-                        }
-                        Err(error) => fatal("cannot write a snapshot", &error),
-                    };
-                    self.shared.tell(|queue| queue.finished = Some((snapshot, pin, bytes)));
-                }
-                Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}
-                Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return,
-            }
-            if self.shared.stop.load(Ordering::SeqCst) {
-                return;
-            }
-            self.look_after(&mut samples);
-            looked = std::time::Instant::now();
-            let now = self.shared.clock.now();
-            if now.since(audited) >= self.audit {
-                audited = now;
-                self.audit();
-            }
-        }
-    }
-
-    /// Compares the state with the digest that is updated with each change. A difference means damaged memory. It is
-    /// reported, and counted in the metrics. The data on disk has its own checksums.
-    fn audit(&self) {
-        for space in KeySpace::ALL {
-            let Some(sound) = self.shared.machine.audit_quietly(space) else { continue };
-            self.shared.counters.audits.fetch_add(1, Ordering::Relaxed);
-            if !sound {
-                self.shared.counters.audit_failures.fetch_add(1, Ordering::Relaxed);
-                eprintln!(
-                    "knarr: store: the records of the key space {space} in memory differ from those that were written"
-                );
-            }
-        }
-    }
-
-    /// Every member checks the age of its history. The leader starts compactions and ends leases.
-    fn look_after(&self, samples: &mut [VecDeque<(Instant, Revision)>; 2]) {
-        let now = self.shared.clock.now();
-        let leads = self.shared.standing.borrow().leads;
-        let mut settled = [Revision(0); 2];
-        for space in KeySpace::ALL {
-            let samples = &mut samples[usize::from(space.number())];
-            // Records that were current at the last check are now some seconds old. Their superseded versions are
-            // packed.
-            settled[usize::from(space.number())] = samples.back().map_or(Revision(0), |(_, revision)| *revision);
-            let current = self.shared.machine.revision(space);
-            if samples.back().is_none_or(|(_, last)| *last != current) {
-                samples.push_back((now, current));
-            }
-            let mut due = None;
-            while samples.len() > 1 && now.since(samples[1].0) >= self.history {
-                due = samples.pop_front().map(|(_, revision)| revision);
-            }
-            let due = due.filter(|revision| leads && *revision > self.shared.machine.compacted(space));
-            if let Some(revision) = due {
-                self.propose(&Command::Compact { space, revision });
-            }
-        }
-        let expired = if leads { self.shared.lessor.lock().expired(now) } else { Vec::new() };
-        for lease in expired {
-            self.propose(&Command::LeaseRevoke { lease });
-            self.shared.lessor.lock().forget(lease);
-        }
-        self.shared.machine.maintain(|space| settled[usize::from(space.number())]);
-        self.make_spare();
-    }
-
-    /// Packs all history, and has its older half compacted if that is not enough. Any member may propose this, because
-    /// the leader's history may be smaller, or its limit larger.
-    fn shrink_history(&self) {
-        let (machine, bytes_max) = (&self.shared.machine, self.shared.bounds.lock().history_bytes_max);
-        machine.maintain(|space| machine.revision(space));
-        let serves = self.shared.standing.borrow().serves;
-        let due = KeySpace::ALL.map(|space| machine.early_compaction(space, bytes_max).filter(|_| serves));
-        for (space, revision) in KeySpace::ALL.into_iter().zip(due) {
-            let Some(revision) = revision else { continue };
-            self.propose(&Command::Compact { space, revision });
-        }
-        std::thread::sleep(COMPACTION_PAUSE);
-        self.shared.history_full.store(false, Ordering::SeqCst);
-        // An idle Raft thread would not look at the history again.
-        self.shared.tell(|queue| queue.history |= due.iter().any(Option::is_some));
-    }
-
-    /// Creates the next segment. It is not needed yet, so whoever needs it reports an error that can wait.
-    fn make_spare(&self) {
-        match (self.spare)() {
-            Err(error) if !can_wait(&error) => fatal("cannot create the next segment", &error),
-            _ => {}
-        }
-    }
-
-    fn propose(&self, command: &Command) {
-        if let Ok(command) = encode_command(command) {
-            self.shared.tell(|queue| queue.push(Proposal { command, reply: None, unhurried: false }));
-        }
-    }
-}
-
-/// Writes the pinned state. Returns its size in bytes.
-pub(crate) fn write_snapshot(
-    disk: &dyn Disk,
-    machine: &Machine,
-    snapshot: &Snapshot,
-    pin: &Pin,
-) -> Result<u64, knarr_base::DiskError> {
-    let mut writer = SnapshotWriter::new(disk, snapshot)?;
-    machine.pages(pin, |page| writer.page(&page))?;
-    writer.finish()
 }

@@ -1,6 +1,5 @@
 //! Lists, adds and removes members of the group. Any member can do this.
 
-use std::fmt;
 use std::time::Duration;
 
 use knarr_base::{LogIndex, MemberId};
@@ -16,31 +15,22 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Why a change of members failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MembershipError {
     /// Another member has this name.
+    #[error("there is already a member {name}, at {address}")]
     Taken { name: String, address: String },
     /// The member does not exist.
+    #[error("there is no member {id}")]
     Unknown { id: MemberId },
-    /// Nobody else votes.
+    /// The member is the only voter.
+    #[error("it is the only voting member")]
     LastVoter,
     /// There is no leader, or the outcome is unknown.
+    #[error(transparent)]
     Store(StoreError),
 }
-
-impl fmt::Display for MembershipError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Taken { name, address } => write!(f, "there is already a member {name}, at {address}"),
-            Self::Unknown { id } => write!(f, "there is no member {id}"),
-            Self::LastVoter => f.write_str("it is the only voting member"),
-            Self::Store(error) => error.fmt(f),
-        }
-    }
-}
-
-impl std::error::Error for MembershipError {}
 
 impl LocalStore {
     /// The group as this member knows it, and the state of its members.
@@ -63,7 +53,7 @@ impl LocalStore {
         self.shared.machine.applied()
     }
 
-    /// An entry that this member has lost, as the others have shown. It does not serve then.
+    /// An entry that this member has provably lost. If there is one, the member does not serve.
     #[must_use]
     pub fn lost_entry(&self) -> Option<LogIndex> {
         self.shared.group.lock().lost_entry
@@ -74,15 +64,16 @@ impl LocalStore {
     ///
     /// Errors: [`MembershipError`]; [`MembershipError::Store`] if the outcome is unknown.
     pub async fn add_member(&self, name: &str, address: &str) -> Result<Identity, MembershipError> {
-        let added = self.change(|membership| match membership.members.iter().find(|member| member.name == name) {
-            Some(member) if member.address == address && !member.voter => Ok(Err(member.id)),
-            Some(member) => Err(MembershipError::Taken { name: name.to_owned(), address: member.address.clone() }),
-            None => {
-                let id = MemberId(membership.last.0 + 1);
-                let (name, address) = (name.to_owned(), address.to_owned());
-                Ok(Ok(Change::Add(Member { id, name, address, voter: false })))
-            }
-        });
+        let added =
+            self.change_membership(|membership| match membership.members.iter().find(|member| member.name == name) {
+                Some(member) if member.address == address && !member.voter => Ok(Err(member.id)),
+                Some(member) => Err(MembershipError::Taken { name: name.to_owned(), address: member.address.clone() }),
+                None => {
+                    let id = MemberId(membership.last.0 + 1);
+                    let (name, address) = (name.to_owned(), address.to_owned());
+                    Ok(Ok(Change::Add(Member { id, name, address, voter: false })))
+                }
+            });
         let id = added.await?;
         Ok(Identity { id, founders: self.founders.clone() })
     }
@@ -91,13 +82,13 @@ impl LocalStore {
     ///
     /// Errors: [`MembershipError`].
     pub async fn remove_member(&self, id: MemberId) -> Result<(), MembershipError> {
-        let there = std::cell::Cell::new(false);
-        let removed = self.change(|membership| match membership.get(id) {
-            None if there.get() => Ok(Err(id)),
+        let existed = std::cell::Cell::new(false);
+        let removed = self.change_membership(|membership| match membership.get(id) {
+            None if existed.get() => Ok(Err(id)),
             None => Err(MembershipError::Unknown { id }),
             Some(_) if membership.ids_of_voters() == [id] => Err(MembershipError::LastVoter),
             Some(_) => {
-                there.set(true);
+                existed.set(true);
                 Ok(Ok(Change::Remove(id)))
             }
         });
@@ -106,7 +97,7 @@ impl LocalStore {
 
     /// Proposes the change that `wanted` returns for the current membership, until it returns that nothing is left to
     /// do. Raft may drop a change while another one is in progress, so it is repeated.
-    async fn change(
+    async fn change_membership(
         &self,
         wanted: impl Fn(&Membership) -> Result<Result<Change, MemberId>, MembershipError>,
     ) -> Result<MemberId, MembershipError> {

@@ -2,10 +2,10 @@
 
 pub mod backup;
 mod driver;
+mod maintenance;
 pub mod membership;
 mod purge;
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -16,14 +16,15 @@ use knarr_base::{BoxFuture, Clock, Disk, DiskError, DiskErrorKind, Revision, Rng
 use knarr_raft::{Change, Checkpoint, Identity, Member, Membership};
 use knarr_replica::Replica;
 use knarr_store::{
-    Answer, Bounds, Command, KeySpace, Lease, Lessor, Page, Record, Sink, Standing, Store, StoreError, Txn, TxnOutcome,
-    Usage, Visit, encode_command, txn_outcome,
+    Answer, Bounds, Command, KeySpace, Lease, Lessor, Machine, Standing, Store, StoreError, Txn, TxnOutcome, Usage,
+    encode_command, txn_outcome,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::members::{self, Members};
-use crate::store::driver::{Driver, Group, Maintenance, Proposal, Queue, Reply, Shared};
+use crate::store::driver::{Driver, Group, Proposal, Queue, Reply, Shared};
+use crate::store::maintenance::Maintenance;
 use crate::system::clock::SystemClock;
 use crate::system::disk::DirectoryDisk;
 use crate::system::rng::SystemRng;
@@ -49,7 +50,7 @@ pub struct Options {
     pub level: u32,
     /// How the store takes part in a group of several members. None: it cannot.
     pub member: Option<members::Options>,
-    /// What the directory must at least hold. None: it may be new.
+    /// The progress that the directory must contain. None allows a new directory.
     pub checkpoint: Option<Checkpoint>,
 }
 
@@ -71,35 +72,26 @@ impl Default for Options {
 }
 
 /// Why a store cannot be opened, in one line for the user.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// Another process uses the directory.
+    #[error("{} is in use by another process", .dir.display())]
     Locked { dir: PathBuf },
     /// The files are damaged (file and offset within `dir`), the disk reported an error, or a newer version wrote the
     /// files.
+    #[error("{}: {source}", .dir.display())]
     Data { dir: PathBuf, source: knarr_replica::OpenError },
     /// The directory belongs to another member or cluster than the invited one.
+    #[error("{} holds the data of another member or cluster", .dir.display())]
     Foreign { dir: PathBuf },
     /// The others know this member under another name.
+    #[error("the other members know this one as {name}: start it with that name")]
     Renamed { name: String },
     /// The members' port cannot be opened, or the certificates are unusable.
+    #[error("{address} cannot be used for the other members: {source}")]
     Members { address: std::net::SocketAddr, source: std::io::Error },
 }
-
-impl fmt::Display for OpenError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Locked { dir } => write!(f, "{} is in use by another process", dir.display()),
-            Self::Data { dir, source } => write!(f, "{}: {source}", dir.display()),
-            Self::Foreign { dir } => write!(f, "{} holds the data of another member or cluster", dir.display()),
-            Self::Renamed { name } => write!(f, "the other members know this one as {name}: start it with that name"),
-            Self::Members { address, source } => write!(f, "{address} cannot be used for the other members: {source}"),
-        }
-    }
-}
-
-impl std::error::Error for OpenError {}
 
 /// Metrics of a running store.
 #[derive(Clone, Copy, Debug, Default)]
@@ -161,7 +153,7 @@ impl LocalStore {
             return Err(OpenError::Foreign { dir: dir.to_owned() });
         }
         if let Some(member) = &options.member {
-            settle_address(&mut replica, member)?;
+            update_own_address(&mut replica, member)?;
         }
         let (machine, founders) = (replica.machine().clone(), replica.group().identity().founders.clone());
         let mut lessor = Lessor::default();
@@ -244,7 +236,6 @@ impl LocalStore {
         self.lock.lock().take();
     }
 
-    /// Figures.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let counters = &self.shared.counters;
@@ -277,41 +268,41 @@ impl LocalStore {
         self.shared.machine.digest()
     }
 
-    /// The same, but computed from the index. It differs if memory is damaged. This blocks writers, so use it only for
+    /// Recomputes the digest from the index. It differs if memory is damaged. This blocks writers, so use it only for
     /// rare audits.
     #[must_use]
     pub fn audit(&self) -> u64 {
         self.shared.machine.audit()
     }
 
-    fn transact(&self, txn: Txn, unhurried: bool) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+    fn transact(&self, txn: Txn, deferrable: bool) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         let bytes_max = self.shared.bounds.lock().live_bytes_max;
         if let Err(full) = self.shared.machine.check_quota(&txn, bytes_max) {
             return Box::pin(std::future::ready(Err(full)));
         }
-        let answer = self.submit_at(&Command::Txn(txn), unhurried);
+        let answer = self.submit_with_priority(&Command::Txn(txn), deferrable);
         Box::pin(async move { answer.await.map(txn_outcome) })
     }
 
     fn submit(&self, command: &Command) -> BoxFuture<Result<Answer, StoreError>> {
-        self.submit_at(command, false)
+        self.submit_with_priority(command, false)
     }
 
-    fn submit_at(&self, command: &Command, unhurried: bool) -> BoxFuture<Result<Answer, StoreError>> {
+    fn submit_with_priority(&self, command: &Command, deferrable: bool) -> BoxFuture<Result<Answer, StoreError>> {
         let command = match encode_command(command) {
             Ok(command) => command,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
         };
         let shared = self.shared.clone();
         let (reply, answer) = oneshot::channel();
-        let mut proposal = Some(Proposal { command, reply: Some(reply), unhurried });
+        let mut proposal = Some(Proposal { command, reply: Some(reply), deferrable });
         // Usually this is queued before the future is first polled, so the Raft thread starts before the caller begins
         // to wait.
-        offer(&shared, &mut proposal);
+        try_enqueue(&shared, &mut proposal);
         Box::pin(async move {
             while proposal.is_some() {
                 let room = shared.room.notified();
-                if offer(&shared, &mut proposal) {
+                if try_enqueue(&shared, &mut proposal) {
                     break;
                 }
                 room.await;
@@ -336,14 +327,14 @@ fn open_replica(disk: Arc<dyn Disk>, options: &Options) -> Result<Replica<Reply>
         raft,
         snapshot_log_bytes_min: options.snapshot_log_bytes_min,
         level: options.level,
-        spread: on_all_processors,
+        spread: run_in_parallel,
     };
     Replica::open(disk, options, Box::new(rng))
 }
 
-/// A [`knarr_store::Spread`] over all processors, because a member serves nothing until its state is restored. It also
-/// spreads the page faults of the new memory, which take more than half of the time.
-fn on_all_processors(count: usize, work: &(dyn Fn(usize) + Sync)) {
+/// Runs jobs on all processors, because a member serves nothing until its state is restored. This also spreads the page
+/// faults of the new memory, which take more than half of the time.
+fn run_in_parallel(count: usize, work: &(dyn Fn(usize) + Sync)) {
     let next = AtomicUsize::new(0);
     let run = || {
         let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
@@ -358,7 +349,7 @@ fn on_all_processors(count: usize, work: &(dyn Fn(usize) + Sync)) {
 
 /// A single member may have a different name or address than before; the group records it. One of several keeps its
 /// name, and tells the others its address when it calls them.
-fn settle_address(replica: &mut Replica<Reply>, member: &members::Options) -> Result<(), OpenError> {
+fn update_own_address(replica: &mut Replica<Reply>, member: &members::Options) -> Result<(), OpenError> {
     let address = member.address.to_string();
     let me = replica.group().identity().id;
     let Some(known) = replica.membership().get(me).cloned() else { return Ok(()) };
@@ -369,7 +360,7 @@ fn settle_address(replica: &mut Replica<Reply>, member: &members::Options) -> Re
         return if known.name == member.name { Ok(()) } else { Err(OpenError::Renamed { name: known.name }) };
     }
     let now = Member { name: member.name.clone(), address, ..known };
-    // The Raft thread executes it with its first work.
+    // The Raft thread commits this change when it starts.
     let _ = replica.change(&Change::Describe(now));
     Ok(())
 }
@@ -404,7 +395,7 @@ fn start_members(
 
 /// Queues the proposal if there is space. A closed store drops it, which notifies its writer. Proposals without an
 /// outcome count too: while nothing is committed, the queue does not grow.
-fn offer(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
+fn try_enqueue(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     let mut queue = shared.queue.lock();
     if queue.closed {
         proposal.take();
@@ -415,7 +406,7 @@ fn offer(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     }
     let Some(proposal) = proposal.take() else { return true };
     queue.push(proposal);
-    // The first of those that can wait starts the thread's timer.
+    // The first deferrable proposal wakes the thread too, so that it starts its timer.
     let wakes = !queue.proposals_can_wait() || queue.proposals.len() == 1;
     drop(queue);
     if wakes {
@@ -431,42 +422,8 @@ impl Drop for LocalStore {
 }
 
 impl Store for LocalStore {
-    fn revision(&self, space: KeySpace) -> Revision {
-        self.shared.machine.revision(space)
-    }
-
-    fn compacted(&self, space: KeySpace) -> Revision {
-        self.shared.machine.compacted(space)
-    }
-
-    fn usage(&self, space: KeySpace) -> Usage {
-        self.shared.machine.usage(space)
-    }
-
-    fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
-        self.shared.machine.get(space, key, at)
-    }
-
-    fn range(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        limit: usize,
-    ) -> Result<(Page, Revision), StoreError> {
-        self.shared.machine.range(space, from, to, at, limit)
-    }
-
-    fn visit(
-        &self,
-        space: KeySpace,
-        from: &[u8],
-        to: &[u8],
-        at: Option<Revision>,
-        visit: &mut Visit<'_>,
-    ) -> Result<Revision, StoreError> {
-        self.shared.machine.visit(space, from, to, at, visit)
+    fn machine(&self) -> &Machine {
+        &self.shared.machine
     }
 
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
@@ -511,19 +468,6 @@ impl Store for LocalStore {
         })
     }
 
-    fn subscribe(&self, sink: Arc<dyn Sink>) {
-        self.shared.machine.subscribe(sink);
-    }
-
-    fn history_of(
-        &self,
-        space: KeySpace,
-        revisions: (Revision, Revision),
-        prefix: &[u8],
-    ) -> Result<Vec<knarr_store::Change>, StoreError> {
-        self.shared.machine.history_of(space, revisions, prefix)
-    }
-
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>> {
         let answer = self.submit(&Command::Compact { space, revision });
         Box::pin(async move { answer.await.map(|_| ()) })
@@ -549,7 +493,7 @@ impl Store for LocalStore {
         })
     }
 
-    /// Nothing is written.
+    /// A renewal changes only the deadline in memory.
     fn lease_keep_alive(&self, lease: u64) -> BoxFuture<Result<i64, StoreError>> {
         let found = self.shared.machine.lease(lease).ok_or(StoreError::LeaseNotFound { lease });
         Box::pin(std::future::ready(found.map(|found| {

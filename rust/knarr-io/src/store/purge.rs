@@ -6,8 +6,9 @@ use std::time::Duration;
 use crate::store::LocalStore;
 
 /// The interval for checking whether the old files are gone.
-const POLL: Duration = Duration::from_millis(20);
-/// The old segments stay if a snapshot does not cover them: the disk is full, or their last entries are not committed.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How many snapshots a purge tries. One fails to cover the old segments if the disk is full, or if their last entries
+/// are not committed.
 const SNAPSHOTS_MAX: usize = 5;
 
 impl LocalStore {
@@ -21,7 +22,7 @@ impl LocalStore {
         let (reply, rolled) = std::sync::mpsc::channel();
         shared.tell(|queue| queue.roll = Some(reply));
         let first_new = loop {
-            match rolled.recv_timeout(POLL) {
+            match rolled.recv_timeout(POLL_INTERVAL) {
                 Ok(number) => {
                     break number.ok_or_else(|| std::io::Error::other("the disk has no space for the log"))?;
                 }
@@ -34,7 +35,7 @@ impl LocalStore {
             shared.tell(|queue| queue.snapshot = true);
             while shared.counters.snapshots_ended.load(Ordering::SeqCst) == ended {
                 self.check_open()?;
-                std::thread::sleep(POLL);
+                std::thread::sleep(POLL_INTERVAL);
             }
             let newest = knarr_raft::snapshot::newest(&*shared.disk).map_err(std::io::Error::other)?;
             let oldest = knarr_raft::oldest_segment(&*shared.disk).map_err(std::io::Error::other)?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use knarr_base::{Clock, Instant, WallTime};
 
 /// Nanoseconds by which this process is ahead of the machine.
-static AHEAD: AtomicU64 = AtomicU64::new(0);
+static OFFSET_NANOS: AtomicU64 = AtomicU64::new(0);
 
 /// CLOCK_BOOTTIME, which includes the time when the machine is suspended, so that leases expire meanwhile; and
 /// CLOCK_REALTIME.
@@ -16,7 +16,7 @@ pub struct SystemClock;
 impl SystemClock {
     /// Moves time forward for everything in this process, for test clusters. Sleeping threads do not wake up earlier.
     pub fn advance(by: Duration) {
-        AHEAD.fetch_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        OFFSET_NANOS.fetch_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 }
 
@@ -33,12 +33,12 @@ impl Clock for SystemClock {
     fn now(&self) -> Instant {
         let time = read(libc::CLOCK_BOOTTIME);
         let machine = time.tv_sec.unsigned_abs() * 1_000_000_000 + time.tv_nsec.unsigned_abs();
-        Instant(machine.saturating_add(AHEAD.load(Ordering::Relaxed)))
+        Instant(machine.saturating_add(OFFSET_NANOS.load(Ordering::Relaxed)))
     }
 
     fn wall(&self) -> WallTime {
         let time = read(libc::CLOCK_REALTIME);
-        let ahead = i64::try_from(AHEAD.load(Ordering::Relaxed) / 1_000).unwrap_or(0);
+        let ahead = i64::try_from(OFFSET_NANOS.load(Ordering::Relaxed) / 1_000).unwrap_or(0);
         WallTime(time.tv_sec * 1_000_000 + time.tv_nsec / 1_000 + ahead)
     }
 }

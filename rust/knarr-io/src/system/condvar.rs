@@ -1,5 +1,5 @@
-//! [`Condvar`] for threads that wait for long. parking_lot's own lists its waiters in a table of the process. A forked
-//! child inherits that table without the threads, and its locks then hang.
+//! A [`Condvar`] for long waits that is safe across a fork. parking_lot keeps its waiters in a process-wide table. A
+//! forked child inherits that table without the threads, and its locks then hang.
 
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};

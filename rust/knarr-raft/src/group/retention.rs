@@ -5,23 +5,24 @@ use raft::ProgressState;
 
 use super::Group;
 
-/// For how long a silent member is expected back. Later it would have to restart with a snapshot anyway.
+/// How long entries are kept for a silent member. After that, it would have to restart with a snapshot anyway.
 const ABSENT_TICKS_MAX: u64 = limits::HISTORY_SECONDS * 1000 / limits::TICK_MS;
 
 impl Group {
-    /// As the leader, keep up to so many bytes of entries for a member that has gone silent, as during its restart.
+    /// Sets how many bytes of entries a leader keeps for a silent member, such as one that restarts.
     pub fn keep_for_absent(&mut self, bytes: u64) {
         self.absent_bytes_max = bytes.min(limits::ENTRIES_FOR_RECEIVER_BYTES_MAX as u64) as usize;
     }
 
-    /// Drops applied entries that probably nobody needs.
+    /// Drops the applied entries that no member is likely to need.
     pub(super) fn forget(&mut self) {
         let applied = self.applied.0;
         if self.membership.is_alone(self.identity.id) {
             self.node.mut_store().forget(applied, 0);
             return;
         }
-        let [active, absent] = [limits::SILENT_TICKS_MAX, ABSENT_TICKS_MAX].map(|ticks| self.unneeded(ticks));
+        let [active, absent] =
+            [limits::SILENT_TICKS_MAX, ABSENT_TICKS_MAX].map(|ticks| self.last_droppable_index(ticks));
         let (bytes_max, absent_bytes_max) = (self.options.entry_cache_bytes_max, self.absent_bytes_max);
         let tail = self.node.mut_store();
         tail.forget(absent, bytes_max);
@@ -29,8 +30,8 @@ impl Group {
         tail.forget(applied, bytes_max.max(limits::ENTRIES_FOR_RECEIVER_BYTES_MAX));
     }
 
-    /// The last entry that no member needs that was heard within so many ticks.
-    fn unneeded(&self, ticks: u64) -> u64 {
+    /// The last entry that can be dropped, considering only members that were active within `ticks`.
+    fn last_droppable_index(&self, ticks: u64) -> u64 {
         let own = self.begun.map_or(self.applied.0, |begun| begun.0.min(self.applied.0));
         if !self.leads() {
             return own;

@@ -5,7 +5,7 @@ use knarr_base::DiskError;
 use super::Group;
 use crate::error::LogError;
 use crate::log::prepare_spare;
-use crate::snapshot::Snapshot;
+use crate::metadata::Snapshot;
 use crate::storage::metadata;
 
 impl Group {
@@ -28,7 +28,7 @@ impl Group {
         Snapshot { index: self.applied, term: self.applied_term, membership: self.membership.clone() }
     }
 
-    /// The snapshot is durable, so the segments before it can be removed; None: it failed.
+    /// Records a durable snapshot and removes the segments before it. None means that writing it failed.
     pub fn end_snapshot(&mut self, snapshot: Option<&Snapshot>) -> Result<(), LogError> {
         self.begun = None;
         let Some(snapshot) = snapshot else { return Ok(()) };
@@ -47,7 +47,7 @@ impl Group {
         Ok(self.log.begin_segment(self.hard())?)
     }
 
-    /// Creates the file of the next segment, on a thread that nobody waits for.
+    /// Returns a job for a background thread that creates the next segment's file.
     pub fn spare(&self) -> impl Fn() -> Result<(), DiskError> + Send + use<> {
         let (disk, size) = (self.disk.clone(), self.options.log.segment_bytes);
         move || prepare_spare(&*disk, size)

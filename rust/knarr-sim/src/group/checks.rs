@@ -12,8 +12,8 @@ impl World {
     pub(super) fn look_at(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         let Some(up) = &mut host.up else { return Ok(()) };
-        let told = up.tape.from(up.looked_at);
-        up.looked_at += told.len();
+        let reported = up.tape.from(up.looked_at);
+        up.looked_at += reported.len();
         let (group, machine) = (up.replica.group(), up.replica.machine());
         let (applied, digest) = (group.applied(), machine.digest());
         let (leads, term) = (group.leads(), group.term());
@@ -30,11 +30,11 @@ impl World {
         if self.tells {
             let line = format!("term {term}, led by {:?}, {:?}", group.leader(), group.membership().ids_of_voters());
             if self.shown.get(&id) != Some(&line) {
-                eprintln!("{} ms: member {id}: {line}, applied {applied} of {}", self.now, group.last());
+                println!("{} ms: member {id}: {line}, applied {applied} of {}", self.now, group.last());
                 self.shown.insert(id, line);
             }
         }
-        for (revision, changes) in told {
+        for (revision, changes) in reported {
             self.learn(revision, &changes)?;
         }
         if leads {
@@ -46,7 +46,7 @@ impl World {
         Ok(())
     }
 
-    /// A member reports a revision.
+    /// Checks a revision that a member reports, and adds it to the model if it is new.
     pub(super) fn learn(&mut self, revision: Revision, changes: &[Change]) -> Verdict {
         if revision <= self.model.revision() {
             return watches::same(&self.model, revision, changes);
@@ -63,7 +63,7 @@ impl World {
         Ok(())
     }
 
-    /// All members are back, and nothing was lost.
+    /// Checks that all members are back and that nothing was lost.
     pub(super) fn end(&mut self) -> Verdict {
         let well = self.healed_at.unwrap_or(0) + HEALING_MS / 2;
         let mut seen = Vec::new();

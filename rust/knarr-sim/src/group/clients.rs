@@ -26,7 +26,7 @@ pub(super) struct Client {
 }
 
 #[derive(Debug)]
-enum What {
+enum Operation {
     Read {
         key: Bytes,
     },
@@ -45,7 +45,7 @@ pub(super) struct Call {
     client: usize,
     pub member: MemberId,
     began: Began,
-    what: What,
+    what: Operation,
 }
 
 /// A watcher of all changes, which switches between members.
@@ -87,7 +87,7 @@ impl World {
                 Err(error) => panic!("a command of the simulation's own is refused: {error}"),
             },
         };
-        if let (GroupBug::EarlyAnswer, What::Write { write, guard: None, .. }) = (self.bug, &what) {
+        if let (GroupBug::EarlyAnswer, Operation::Write { write, guard: None, .. }) = (self.bug, &what) {
             self.outcomes.acknowledge(*write, None);
         }
         if let (GroupBug::SecondProposal, Input::Submit(_, command)) = (self.bug, &input)
@@ -97,32 +97,32 @@ impl World {
             self.put(member, Input::Submit(0, command.clone())); // nobody is waiting for this one
         }
         if self.tells {
-            eprintln!("{} ms: member {member} takes call {number}: {what:?}", self.now);
+            println!("{} ms: member {member} takes call {number}: {what:?}", self.now);
         }
         self.calls.insert(number, Call { client: index, member, began: self.order.begin(), what });
         self.at(self.now + ANSWER_MS, Event::Overdue(number));
         self.put(member, input);
     }
 
-    fn choose(&mut self, index: usize, member: MemberId, number: u64) -> (What, Option<Command>) {
+    fn choose(&mut self, index: usize, member: MemberId, number: u64) -> (Operation, Option<Command>) {
         let own = own_key(index);
         let shared = Bytes::from(format!("pods/{:02}", self.rng.below(self.keys)));
         if let Some(Again { write, guard }) = self.clients[index].again.take() {
-            let what = What::Write { write, guard: Some(guard), again: true };
+            let what = Operation::Write { write, guard: Some(guard), again: true };
             return (what, Some(self.write(write, own, shared, Some(guard), None)));
         }
         if self.rng.chance(0.4) {
             let key = if self.rng.chance(0.3) { own } else { shared };
-            return (What::Read { key }, None);
+            return (Operation::Read { key }, None);
         }
         if self.rng.chance(0.02) {
             let revision = Revision(self.rng.below(self.model.revision().0 + 1));
-            return (What::Compact, Some(Command::Compact { space: SPACE, revision }));
+            return (Operation::Compact, Some(Command::Compact { space: SPACE, revision }));
         }
         let guard = self.clients[index].known.filter(|_| self.rng.chance(0.5));
         // Controllers use the term in which their member leads.
         let term = self.term_of(member).filter(|_| self.rng.chance(0.3));
-        (What::Write { write: number, guard, again: false }, Some(self.write(number, own, shared, guard, term)))
+        (Operation::Write { write: number, guard, again: false }, Some(self.write(number, own, shared, guard, term)))
     }
 
     fn write(&mut self, write: u64, own: Bytes, shared: Bytes, guard: Option<Revision>, term: Option<Term>) -> Command {
@@ -137,7 +137,7 @@ impl World {
         Command::Txn(Txn { space: SPACE, compare, then, otherwise: Vec::new() })
     }
 
-    /// A member answers.
+    /// Checks a member's response to a call.
     pub(super) fn answered(&mut self, number: u64, answer: Result<Answer, StoreError>) -> Verdict {
         if number == 0 {
             return Ok(());
@@ -152,14 +152,14 @@ impl World {
                 Ok(Answer::Done) => "done".to_owned(),
                 Err(error) => error.to_string(),
             };
-            eprintln!("{} ms: member {} answers call {number}: {words}", self.now, call.member);
+            println!("{} ms: member {} answers call {number}: {words}", self.now, call.member);
         }
         self.after(self.pause_ms, Event::Client(call.client));
         let client = &mut self.clients[call.client];
         let now = self.now;
         let Some(host) = self.hosts.get_mut(&call.member) else { return Ok(()) };
         match (call.what, answer) {
-            (What::Read { key }, Ok(_)) => {
+            (Operation::Read { key }, Ok(_)) => {
                 let Some(up) = &host.up else { return Ok(()) };
                 let machine = up.replica.machine();
                 let at = machine.revision(SPACE);
@@ -174,7 +174,7 @@ impl World {
                 }
                 self.order.end(call.began, at, false)
             }
-            (What::Write { write, guard, again }, Ok(Answer::Txn(outcome))) => {
+            (Operation::Write { write, guard, again }, Ok(Answer::Txn(outcome))) => {
                 host.wrote_at = now;
                 client.known = outcome.succeeded.then_some(outcome.revision);
                 if outcome.succeeded {
@@ -186,23 +186,23 @@ impl World {
                 }
                 self.order.end(call.began, outcome.revision, outcome.succeeded)
             }
-            (What::Write { write, again, .. }, Err(StoreError::NoLeader | StoreError::Superseded { .. })) => {
+            (Operation::Write { write, again, .. }, Err(StoreError::NoLeader | StoreError::Superseded { .. })) => {
                 client.known = None;
                 if again { Ok(()) } else { self.outcomes.refuse(write) }
             }
-            (What::Write { write, guard, .. }, Err(StoreError::OutcomeUnknown)) => {
+            (Operation::Write { write, guard, .. }, Err(StoreError::OutcomeUnknown)) => {
                 client.known = None;
                 client.again = guard.map(|guard| Again { write, guard });
                 client.member = None;
                 Ok(())
             }
-            (What::Compact, Ok(_) | Err(StoreError::NoLeader | StoreError::OutcomeUnknown))
-            | (What::Read { .. }, Err(StoreError::NoLeader)) => Ok(()),
+            (Operation::Compact, Ok(_) | Err(StoreError::NoLeader | StoreError::OutcomeUnknown))
+            | (Operation::Read { .. }, Err(StoreError::NoLeader)) => Ok(()),
             (what, answer) => Err(format!("{what:?} is answered with {answer:?}")),
         }
     }
 
-    /// The process that should have responded is gone.
+    /// Ends the calls that waited for a process that has ended.
     pub(super) fn lose_calls(&mut self, member: MemberId) {
         let lost: Vec<u64> =
             self.calls.iter().filter(|(_, call)| call.member == member).map(|(number, _)| *number).collect();
@@ -210,7 +210,7 @@ impl World {
             let Some(call) = self.calls.remove(&number) else { continue };
             let client = &mut self.clients[call.client];
             client.known = None;
-            if let What::Write { write, guard: Some(guard), .. } = call.what {
+            if let Operation::Write { write, guard: Some(guard), .. } = call.what {
                 client.again = Some(Again { write, guard });
             }
             self.after(100, Event::Client(call.client));
@@ -222,7 +222,7 @@ impl World {
         self.after(300, Event::Watcher(index));
         let leaves = self.rng.chance(0.1);
         let here = self.watchers[index].at.filter(|(member, life, _)| !leaves && self.alive(*member, *life).is_some());
-        let Some((member, life, position)) = here else { return self.watch_anew(index) };
+        let Some((member, life, position)) = here else { return self.resume_watch(index) };
         let Some(up) = self.hosts.get(&member).and_then(|host| host.up.as_ref()) else { return Ok(()) };
         let told = up.tape.from(position);
         self.watchers[index].at = Some((member, life, position + told.len()));
@@ -238,8 +238,8 @@ impl World {
         Ok(())
     }
 
-    /// A watcher continues at some member where it was, or starts by reading everything.
-    fn watch_anew(&mut self, index: usize) -> Verdict {
+    /// Resumes a watcher at a random member, or lets it start over with a list.
+    fn resume_watch(&mut self, index: usize) -> Verdict {
         let member = self.any_host();
         let Some((member, host)) = member.and_then(|id| Some((id, self.hosts.get(&id)?))) else { return Ok(()) };
         let Some(up) = &host.up else { return Ok(()) };

@@ -9,7 +9,7 @@ use super::{Event, HEALING_MS, Input, World};
 const VOTERS: std::ops::RangeInclusive<usize> = 1..=6;
 
 impl World {
-    /// Faults end here.
+    /// Ends all faults.
     pub(super) fn heal(&mut self) {
         self.healed_at = Some(self.now);
         self.pause_ms = 100;

@@ -36,7 +36,7 @@ pub(super) enum Input {
 pub(super) enum End {
     /// Expected: a power loss, a kill, a full disk, or a necessary restart.
     Planned,
-    /// It must not have.
+    /// The process ended because of a bug.
     Broken(String),
 }
 
@@ -82,7 +82,7 @@ impl Sink for Tape {
     }
 }
 
-/// A process that lives.
+/// A running process.
 pub(super) struct Up {
     pub replica: Replica<u64>,
     pub inbox: Vec<Input>,
@@ -108,7 +108,7 @@ pub(super) struct Host {
     pub tick_ms: u64,
     /// Removed from the group, and switched off.
     pub gone: bool,
-    /// The next end is that of the machine, not only of the process.
+    /// Whether the next failure is a power loss, and not only the end of the process.
     pub loses_power: bool,
     /// The times of the last successful write and read.
     pub wrote_at: u64,
@@ -158,7 +158,7 @@ impl Host {
     pub fn start(&mut self) -> Result<(), End> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.of_process());
         let rng = Box::new(self.rng.child(&format!("life {}", self.life)));
-        let replica = Replica::open(disk, self.options.clone(), rng).map_err(end_of_open)?;
+        let replica = Replica::open(disk, self.options.clone(), rng).map_err(exit_for_open_error)?;
         let tape = Arc::new(Tape::default());
         replica.machine().subscribe(tape.clone());
         self.up = Some(Up { replica, inbox: Vec::new(), woken: false, busy_until: 0, tape, looked_at: 0, begun: None });
@@ -199,7 +199,7 @@ impl Host {
         reads.into_iter().for_each(|call| up.replica.read(call));
         let mut net = Outbox { disk: &self.disk, posts: Vec::new() };
         let mut work = |replica: &mut Replica<u64>| {
-            let output = replica.work(&mut net).map_err(end_of)?;
+            let output = replica.work(&mut net).map_err(exit_for_fatal_error)?;
             woke.answers.extend(output.answers);
             if output.gap { Err(End::Planned) } else { Ok(()) }
         };
@@ -211,7 +211,7 @@ impl Host {
         work(&mut up.replica)?;
         woke.posts = net.posts;
         if let Some((snapshot, pin, bytes)) = written {
-            up.replica.end_snapshot(&snapshot, pin, bytes).map_err(end_of)?;
+            up.replica.end_snapshot(&snapshot, pin, bytes).map_err(exit_for_fatal_error)?;
         }
         if let Some(begun) = up.replica.begin_snapshot(false) {
             up.begun = Some(begun);
@@ -220,7 +220,7 @@ impl Host {
         Ok(woke)
     }
 
-    /// The other thread writes the snapshot.
+    /// Writes the snapshot, as the maintenance thread would.
     pub fn write_snapshot(&mut self) -> Result<(), End> {
         let Some(up) = &mut self.up else { return Ok(()) };
         let Some((snapshot, pin)) = up.begun.take() else { return Ok(()) };
@@ -231,45 +231,45 @@ impl Host {
         };
         let bytes = match write() {
             Err(error) if error.kind == DiskErrorKind::Full => {
-                snapshot::discard(&self.disk).map_err(|error| end_of_disk(&error))?;
+                snapshot::discard(&self.disk).map_err(|error| exit_for_disk_error(&error))?;
                 None
             }
-            written => Some(written.map_err(|error| end_of_disk(&error))?),
+            written => Some(written.map_err(|error| exit_for_disk_error(&error))?),
         };
         up.inbox.push(Input::Written(snapshot, pin, bytes));
         Ok(())
     }
 
-    /// The other thread maintains the history and the next segment.
+    /// Maintains the history and the next segment, as the maintenance thread would.
     pub fn look_after(&mut self) -> Result<(), End> {
         let Some(up) = &self.up else { return Ok(()) };
         let machine = up.replica.machine();
         let settled = machine.revision(KeySpace::Cluster);
         machine.maintain(|_| settled);
         match up.replica.group().spare()() {
-            Err(error) if error.kind != DiskErrorKind::Full => Err(end_of_disk(&error)),
+            Err(error) if error.kind != DiskErrorKind::Full => Err(exit_for_disk_error(&error)),
             _ => Ok(()),
         }
     }
 }
 
-fn end_of_disk(error: &knarr_base::DiskError) -> End {
+fn exit_for_disk_error(error: &knarr_base::DiskError) -> End {
     match error.kind {
         DiskErrorKind::PowerLost | DiskErrorKind::Full => End::Planned,
         _ => End::Broken(error.to_string()),
     }
 }
 
-fn end_of(fatal: Fatal) -> End {
+fn exit_for_fatal_error(fatal: Fatal) -> End {
     match fatal {
-        Fatal::Disk(error) => end_of_disk(&error.0),
+        Fatal::Disk(error) => exit_for_disk_error(&error.0),
         other => End::Broken(other.to_string()),
     }
 }
 
-fn end_of_open(error: OpenError) -> End {
+fn exit_for_open_error(error: OpenError) -> End {
     match error {
-        OpenError::Log(knarr_raft::OpenError::Disk(error)) => end_of_disk(&error),
+        OpenError::Log(knarr_raft::OpenError::Disk(error)) => exit_for_disk_error(&error),
         other => End::Broken(format!("does not come up: {other}")),
     }
 }

@@ -32,7 +32,7 @@ use network::{Network, Transfer};
 
 /// The time after the last fault until all members must serve again.
 const HEALING_MS: u64 = 8_000;
-/// Then the clients stop, and the members must reach the same state.
+/// The time for the members to reach the same state after the clients have stopped.
 const SETTLING_MS: u64 = 2_000;
 /// The maximum duration of a call. Callers are promised a result after five seconds, unless the process is paused (for
 /// up to five more).
@@ -152,15 +152,15 @@ struct World {
 /// Simulates `seed` with a group that starts with this number of members (0: chosen by the seed). Errors: an invariant
 /// is violated, or something panicked; the message says what.
 pub fn run_group(seed: u64, members: u64, bug: GroupBug) -> Result<GroupReport, String> {
-    live(World::new(seed, members, bug), seed, members)
+    simulate(World::new(seed, members, bug), seed, members)
 }
 
-/// The same, and prints each step to standard error.
+/// Like [`run_group`], and prints each step.
 pub fn tell_group(seed: u64, members: u64) -> Result<GroupReport, String> {
-    live(World { tells: true, ..World::new(seed, members, GroupBug::None) }, seed, members)
+    simulate(World { tells: true, ..World::new(seed, members, GroupBug::None) }, seed, members)
 }
 
-fn live(mut world: World, seed: u64, members: u64) -> Result<GroupReport, String> {
+fn simulate(mut world: World, seed: u64, members: u64) -> Result<GroupReport, String> {
     let life = std::panic::AssertUnwindSafe(|| {
         let ended = world.run();
         ended.map(|()| world.report.clone()).map_err(|words| format!("at {} ms: {words}", world.now))
@@ -345,14 +345,14 @@ impl World {
             Event::WriteSnapshot(id, life) => {
                 if let Some(host) = self.alive(id, life) {
                     let written = host.write_snapshot();
-                    self.ended(id, written.err())?;
+                    self.handle_exit(id, written.err())?;
                     self.wake(id);
                 }
             }
             Event::LookAfter(id, life) => {
                 if let Some(host) = self.alive(id, life) {
                     let done = host.look_after();
-                    self.ended(id, done.err())?;
+                    self.handle_exit(id, done.err())?;
                     self.after(3_000, Event::LookAfter(id, life));
                 }
             }
@@ -420,7 +420,7 @@ impl World {
         host.life += 1;
         let (life, tick_ms) = (host.life, host.tick_ms);
         if let Err(end) = host.start() {
-            return self.ended(id, Some(end));
+            return self.handle_exit(id, Some(end));
         }
         let _ = host.disk.take_spent_ms();
         // Nobody was told about entries that were applied while it was opened.
@@ -443,7 +443,7 @@ impl World {
     }
 
     /// Checks whether a process has ended.
-    fn ended(&mut self, id: MemberId, end: Option<End>) -> Verdict {
+    fn handle_exit(&mut self, id: MemberId, end: Option<End>) -> Verdict {
         match end {
             None => Ok(()),
             Some(End::Broken(words)) => Err(format!("member {id}: {words}")),
@@ -459,7 +459,7 @@ impl World {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         self.report.ends += 1;
         if self.tells {
-            eprintln!("{} ms: member {id}: ends", self.now);
+            println!("{} ms: member {id}: ends", self.now);
         }
         host.disk.cut_off();
         host.up = None;
@@ -489,7 +489,7 @@ impl World {
         let woke = match woke {
             Ok(woke) => woke,
             // Nobody saw its last results; what it applied is checked with the next process.
-            Err(end) => return self.ended(id, Some(end)),
+            Err(end) => return self.handle_exit(id, Some(end)),
         };
         self.look_at(id)?;
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };

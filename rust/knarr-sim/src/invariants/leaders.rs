@@ -8,7 +8,7 @@ use knarr_base::{MemberId, Term};
 
 use super::Verdict;
 
-/// Who was seen to lead.
+/// The observed leader of each term.
 #[derive(Debug, Default)]
 pub struct Leaders(BTreeMap<Term, MemberId>);
 

@@ -23,7 +23,7 @@ pub fn check(model: &Model, machine: &Machine, at: Revision) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use knarr_store::{MemoryStore, put};
+    use knarr_store::{MemoryStore, Store, put};
 
     #[test]
     fn can_fail() {

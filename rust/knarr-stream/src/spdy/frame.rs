@@ -1,8 +1,6 @@
 //! The encoding of frames: eight-byte headers, and header blocks that are compressed with the session's two zlib
 //! contexts.
 
-use std::fmt;
-
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
 
@@ -40,33 +38,24 @@ impl<const N: usize> From<[(&str, &str); N]> for Headers {
 }
 
 /// Why a session must end. All streams share the compression state, so each of these errors ends the whole connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// A control frame with another protocol version.
+    #[error("SPDY control frame of version {0}")]
     Version(u16),
     /// A control frame or header block that exceeds its limit, in bytes.
+    #[error("SPDY frame or header block of {0} bytes")]
     TooLarge(usize),
     /// A control frame shorter than its fields.
+    #[error("SPDY control frame shorter than its fields")]
     Truncated,
     /// The header block cannot be decompressed or parsed.
+    #[error("SPDY header block cannot be read")]
     HeaderBlock,
     /// A stream id that belongs to the other side, is zero, or does not exceed the last one.
+    #[error("SPDY stream id {0} out of order")]
     StreamId(u32),
 }
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version(version) => write!(f, "SPDY control frame of version {version}"),
-            Self::TooLarge(bytes) => write!(f, "SPDY frame or header block of {bytes} bytes"),
-            Self::Truncated => f.write_str("SPDY control frame shorter than its fields"),
-            Self::HeaderBlock => f.write_str("SPDY header block cannot be read"),
-            Self::StreamId(id) => write!(f, "SPDY stream id {id} out of order"),
-        }
-    }
-}
-
-impl std::error::Error for Error {}
 
 /// One frame's header and, for control frames, its whole payload. The payload of a data frame follows in parts, as it
 /// arrives.

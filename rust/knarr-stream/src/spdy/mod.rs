@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  socket bytes --> Session::receive --> Vec<Event>         (open, reply, data, reset, pong, go away)
-//!  open/reply/data/reset/ping/go_away --> Session::output --> socket bytes
+//!  open/reply/data/reset/ping --> Session::output --> socket bytes
 //!
 //!  a stream:   open --FIN sent--> half closed (local)  --FIN received--> gone
 //!                   --FIN received--> half closed (remote) --FIN sent--> gone        RST at any time: gone
@@ -34,5 +34,3 @@ pub const RESET_CANCEL: u32 = 5;
 pub const RESET_INVALID_STREAM: u32 = 2;
 /// RST_STREAM: the stream was refused before any work was done for it.
 pub const RESET_REFUSED_STREAM: u32 = 3;
-/// RST_STREAM: the peer violated the protocol on this stream.
-pub const RESET_PROTOCOL_ERROR: u32 = 1;

@@ -39,7 +39,7 @@ pub enum Event {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Halves {
+struct StreamState {
     sent_fin: bool,
     received_fin: bool,
 }
@@ -50,7 +50,7 @@ pub struct Session {
     decoder: Decoder,
     inflater: Inflater,
     deflater: Deflater,
-    streams: HashMap<StreamId, Halves, FixedState>,
+    streams: HashMap<StreamId, StreamState, FixedState>,
     next_stream: StreamId,
     last_peer_stream: StreamId,
     next_ping: u32,
@@ -79,8 +79,8 @@ impl Session {
         let mut events = Vec::new();
         while let Some(frame) = self.decoder.next()? {
             match frame {
-                Frame::Data { stream, fin, part } => self.data_received(stream, fin, part, &mut events),
-                Frame::Control { kind, flags, payload } => self.control_received(kind, flags, payload, &mut events)?,
+                Frame::Data { stream, fin, part } => self.handle_data(stream, fin, part, &mut events),
+                Frame::Control { kind, flags, payload } => self.handle_control(kind, flags, payload, &mut events)?,
             }
         }
         Ok(events)
@@ -103,7 +103,7 @@ impl Session {
             return None;
         }
         self.next_stream += 2;
-        self.streams.insert(stream, Halves::default());
+        self.streams.insert(stream, StreamState::default());
         let block = self.deflater.block(headers);
         let mut payload = Vec::with_capacity(10 + block.len());
         payload.put_u32(stream);
@@ -141,7 +141,7 @@ impl Session {
         {
             halves.sent_fin = true;
             frame::put_data(&mut self.output, stream, true, &[]);
-            self.forget_if_done(stream);
+            self.remove_if_closed(stream);
         }
     }
 
@@ -159,13 +159,6 @@ impl Session {
         id
     }
 
-    /// Announces that no more streams are accepted.
-    pub fn go_away(&mut self) {
-        let mut payload = [0u8; 8];
-        payload[..4].copy_from_slice(&self.last_peer_stream.to_be_bytes());
-        frame::put_control(&mut self.output, frame::GOAWAY, 0, &payload);
-    }
-
     /// The number of streams with at least one open direction.
     pub fn open_streams(&self) -> usize {
         self.streams.len()
@@ -178,21 +171,21 @@ impl Session {
         frame::put_control(&mut self.output, frame::RST_STREAM, 0, &payload);
     }
 
-    fn forget_if_done(&mut self, stream: StreamId) {
+    fn remove_if_closed(&mut self, stream: StreamId) {
         if self.streams.get(&stream).is_some_and(|halves| halves.sent_fin && halves.received_fin) {
             self.streams.remove(&stream);
         }
     }
 
-    fn fin_received(&mut self, stream: StreamId, events: &mut Vec<Event>) {
+    fn handle_fin(&mut self, stream: StreamId, events: &mut Vec<Event>) {
         if let Some(halves) = self.streams.get_mut(&stream) {
             halves.received_fin = true;
             events.push(Event::Fin { stream });
-            self.forget_if_done(stream);
+            self.remove_if_closed(stream);
         }
     }
 
-    fn data_received(&mut self, stream: StreamId, fin: bool, part: Bytes, events: &mut Vec<Event>) {
+    fn handle_data(&mut self, stream: StreamId, fin: bool, part: Bytes, events: &mut Vec<Event>) {
         match self.streams.get(&stream) {
             // Data for a stream that was reset here may still arrive; it is dropped, as in spdystream.
             None => {}
@@ -202,13 +195,13 @@ impl Session {
                     events.push(Event::Data { stream, data: part });
                 }
                 if fin {
-                    self.fin_received(stream, events);
+                    self.handle_fin(stream, events);
                 }
             }
         }
     }
 
-    fn control_received(
+    fn handle_control(
         &mut self,
         kind: u16,
         flags: u8,
@@ -235,10 +228,10 @@ impl Session {
                     return Ok(());
                 }
                 let sent_fin = flags & frame::FLAG_UNIDIRECTIONAL != 0;
-                self.streams.insert(stream, Halves { sent_fin, received_fin: false });
+                self.streams.insert(stream, StreamState { sent_fin, received_fin: false });
                 events.push(Event::Open { stream, headers });
                 if fin {
-                    self.fin_received(stream, events);
+                    self.handle_fin(stream, events);
                 }
             }
             frame::SYN_REPLY | frame::HEADERS => {
@@ -253,7 +246,7 @@ impl Session {
                     _ => Event::Headers { stream, headers },
                 });
                 if fin {
-                    self.fin_received(stream, events);
+                    self.handle_fin(stream, events);
                 }
             }
             frame::RST_STREAM => {

@@ -1,0 +1,113 @@
+//! What a master knows of the running masters, their leader, and the read lease (see `read_lease.rs`).
+
+use std::collections::BTreeMap;
+
+use knarr_base::rng::mix;
+use knarr_base::{Instant, MemberId, Revision, Term};
+use knarr_store::Standing;
+
+/// A running master.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Master {
+    pub id: MemberId,
+    pub name: String,
+    pub address: String,
+    pub leads: bool,
+}
+
+/// What a master knows of the others and of itself.
+#[derive(Debug, Default)]
+pub struct Group {
+    /// The leader's name and term.
+    pub leader: Option<(String, Term)>,
+    /// Address and feature level of the running masters, by name.
+    pub masters: BTreeMap<String, (String, u32)>,
+    /// The feature level that all masters have agreed on.
+    pub level: u32,
+    /// This master's lease, 0 if it has none.
+    pub lease: i64,
+    /// This master stops, and must not register again.
+    pub stops: bool,
+    pub sole: Sole,
+    /// Whether etcd responds.
+    pub serves: bool,
+}
+
+/// What a master knows of the key `sole`, whose owner may read from memory.
+#[derive(Debug, Default)]
+pub struct Sole {
+    /// The lease of its owner, and the revision in which it was created.
+    pub owner: Option<(i64, Revision)>,
+    /// The creation revision of the key that this master has begun to delete.
+    released: Revision,
+    /// Until when this master's lease certainly exists.
+    pub until: Instant,
+}
+
+/// A write of the key `sole`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Create,
+    /// Deletes the key that was created in this revision.
+    Delete(Revision),
+}
+
+/// A master is identified by its name, so that it has the same number after a restart.
+fn id_of(name: &str) -> MemberId {
+    MemberId(name.bytes().fold(0, |hash, byte| mix(hash ^ u64::from(byte))) >> 16)
+}
+
+impl Group {
+    pub fn list(&self) -> Vec<Master> {
+        let leads = |name: &String| self.leader.as_ref().is_some_and(|(leader, _)| leader == name);
+        let master = |(name, (address, _)): (&String, &(String, u32))| Master {
+            id: id_of(name),
+            name: name.clone(),
+            address: address.clone(),
+            leads: leads(name),
+        };
+        self.masters.iter().map(master).collect()
+    }
+
+    pub fn standing(&self, name: &str) -> Standing {
+        let leader = self.leader.as_ref();
+        Standing {
+            member: id_of(name),
+            term: leader.map_or(Term(0), |(_, term)| *term),
+            leader: leader.map(|(leader, _)| id_of(leader)),
+            // The key arrives with the watch, so everything before it is applied.
+            leads: self.serves && self.lease != 0 && leader.is_some_and(|(leader, _)| leader == name),
+            serves: self.serves,
+            alone: false,
+            level: self.level,
+        }
+    }
+
+    fn is_alone(&self, name: &str) -> bool {
+        self.masters.len() == 1 && self.masters.contains_key(name)
+    }
+
+    /// Until when this master, whose name is `name`, may read from memory.
+    pub fn reads_until(&self, name: &str) -> Instant {
+        let owns = |(lease, created)| lease == self.lease && created != self.sole.released;
+        if self.sole.owner.is_some_and(owns) && self.is_alone(name) { self.sole.until } else { Instant(0) }
+    }
+
+    /// Whether another master, or this one's previous process, may read from memory.
+    pub fn is_barred(&self) -> bool {
+        self.sole.owner.is_some_and(|(lease, _)| lease != self.lease)
+    }
+
+    /// The write of the key `sole` that is due. If it is a deletion, this master stops reading from memory.
+    pub fn settle(&mut self, name: &str) -> Option<Step> {
+        let alone = self.is_alone(name);
+        match self.sole.owner {
+            None if alone && self.lease != 0 => Some(Step::Create),
+            Some((lease, created)) if lease == self.lease && (!alone || created == self.sole.released) => {
+                self.sole.released = created;
+                Some(Step::Delete(created))
+            }
+            _ => None,
+        }
+    }
+}

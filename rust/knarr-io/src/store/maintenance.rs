@@ -1,0 +1,172 @@
+//! The maintenance thread, which does the store's background work.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use knarr_base::{Disk, DiskErrorKind, Instant, Revision};
+use knarr_raft::{Snapshot, SnapshotWriter, snapshot};
+use knarr_store::{Command, KeySpace, Machine, Pin, encode_command};
+use tracing::{error, warn};
+
+use crate::store::driver::{Proposal, Shared, Task, fatal};
+
+/// The pause after a snapshot that failed because the disk was full.
+const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two early compactions, in which the log applies the first one.
+const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
+
+/// Whether maintenance can be tried again later: the disk is full, or somebody is deleting the directory. The state in
+/// memory may then be the last copy, so the process must not end.
+fn is_temporary(error: &knarr_base::DiskError) -> bool {
+    matches!(error.kind, DiskErrorKind::Full | DiskErrorKind::NotFound)
+}
+
+/// The maintenance thread. It handles snapshots, spare segments, history and leases.
+pub(crate) struct Maintenance {
+    pub shared: Arc<Shared>,
+    pub tasks: std::sync::mpsc::Receiver<Task>,
+    pub spare: Box<dyn Fn() -> Result<(), knarr_base::DiskError> + Send>,
+    pub history: Duration,
+    pub interval: Duration,
+    /// Time between two audits.
+    pub audit: Duration,
+}
+
+impl Maintenance {
+    pub fn run(self) {
+        // When each revision was current, oldest first. Anything older than `history` is compacted.
+        let mut samples: [VecDeque<(Instant, Revision)>; 2] = Default::default();
+        let mut snapshot_failed = false;
+        let mut audited = self.shared.clock.now();
+        let mut checked_at = std::time::Instant::now();
+        self.make_spare();
+        loop {
+            match self.tasks.recv_timeout(self.interval.saturating_sub(checked_at.elapsed())) {
+                Ok(Task::ShrinkHistory) => {
+                    self.shrink_history();
+                    if checked_at.elapsed() < self.interval {
+                        continue;
+                    }
+                }
+                Ok(Task::Snapshot(snapshot, pin)) => {
+                    let bytes = match write_snapshot(&*self.shared.disk, &self.shared.machine, &snapshot, &pin) {
+                        Ok(bytes) => Some(bytes),
+                        Err(error) if is_temporary(&error) => {
+                            if !snapshot_failed {
+                                warn!(%error, "cannot write a snapshot; the log grows until it can");
+                            }
+                            let _ = snapshot::discard(&*self.shared.disk); // the next snapshot tries again
+                            std::thread::sleep(DISK_FULL_PAUSE);
+                            None
+                        }
+                        Err(error) => fatal("cannot write a snapshot", &error),
+                    };
+                    snapshot_failed = bytes.is_none();
+                    self.shared.tell(|queue| queue.finished = Some((snapshot, pin, bytes)));
+                }
+                Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}
+                Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return,
+            }
+            if self.shared.stop.load(Ordering::SeqCst) {
+                return;
+            }
+            self.expire_history_and_leases(&mut samples);
+            checked_at = std::time::Instant::now();
+            let now = self.shared.clock.now();
+            if now.since(audited) >= self.audit {
+                audited = now;
+                self.audit();
+            }
+        }
+    }
+
+    /// Compares the state with the digest that is updated with each change. A difference means damaged memory. It is
+    /// reported, and counted in the metrics. The data on disk has its own checksums.
+    fn audit(&self) {
+        for space in KeySpace::ALL {
+            let Some(sound) = self.shared.machine.audit_quietly(space) else { continue };
+            self.shared.counters.audits.fetch_add(1, Ordering::Relaxed);
+            if !sound {
+                self.shared.counters.audit_failures.fetch_add(1, Ordering::Relaxed);
+                error!(%space, "the records in memory differ from those that were written");
+            }
+        }
+    }
+
+    /// Every member checks the age of its history. The leader starts compactions and ends leases.
+    fn expire_history_and_leases(&self, samples: &mut [VecDeque<(Instant, Revision)>; 2]) {
+        let now = self.shared.clock.now();
+        let leads = self.shared.standing.borrow().leads;
+        let mut settled = [Revision(0); 2];
+        for space in KeySpace::ALL {
+            let samples = &mut samples[usize::from(space.number())];
+            // Records that were current at the last check are now some seconds old. Their superseded versions are
+            // packed.
+            settled[usize::from(space.number())] = samples.back().map_or(Revision(0), |(_, revision)| *revision);
+            let current = self.shared.machine.revision(space);
+            if samples.back().is_none_or(|(_, last)| *last != current) {
+                samples.push_back((now, current));
+            }
+            let mut due = None;
+            while samples.len() > 1 && now.since(samples[1].0) >= self.history {
+                due = samples.pop_front().map(|(_, revision)| revision);
+            }
+            let due = due.filter(|revision| leads && *revision > self.shared.machine.compacted(space));
+            if let Some(revision) = due {
+                self.propose(&Command::Compact { space, revision });
+            }
+        }
+        let expired = if leads { self.shared.lessor.lock().expired(now) } else { Vec::new() };
+        for lease in expired {
+            self.propose(&Command::LeaseRevoke { lease });
+            self.shared.lessor.lock().forget(lease);
+        }
+        self.shared.machine.maintain(|space| settled[usize::from(space.number())]);
+        self.make_spare();
+    }
+
+    /// Packs all history, and proposes to compact its older half if that is not enough. Any member may do this, because
+    /// the leader's history may be smaller, or its limit larger.
+    fn shrink_history(&self) {
+        let (machine, bytes_max) = (&self.shared.machine, self.shared.bounds.lock().history_bytes_max);
+        machine.maintain(|space| machine.revision(space));
+        let serves = self.shared.standing.borrow().serves;
+        let due = KeySpace::ALL.map(|space| machine.early_compaction(space, bytes_max).filter(|_| serves));
+        for (space, revision) in KeySpace::ALL.into_iter().zip(due) {
+            let Some(revision) = revision else { continue };
+            self.propose(&Command::Compact { space, revision });
+        }
+        std::thread::sleep(COMPACTION_PAUSE);
+        self.shared.history_full.store(false, Ordering::SeqCst);
+        // An idle Raft thread would not look at the history again.
+        self.shared.tell(|queue| queue.history |= due.iter().any(Option::is_some));
+    }
+
+    /// Creates the next segment in advance. A temporary error is ignored here, and reported when the segment is needed.
+    fn make_spare(&self) {
+        match (self.spare)() {
+            Err(error) if !is_temporary(&error) => fatal("cannot create the next segment", &error),
+            _ => {}
+        }
+    }
+
+    fn propose(&self, command: &Command) {
+        if let Ok(command) = encode_command(command) {
+            self.shared.tell(|queue| queue.push(Proposal { command, reply: None, deferrable: false }));
+        }
+    }
+}
+
+/// Writes the pinned state. Returns its size in bytes.
+pub(crate) fn write_snapshot(
+    disk: &dyn Disk,
+    machine: &Machine,
+    snapshot: &Snapshot,
+    pin: &Pin,
+) -> Result<u64, knarr_base::DiskError> {
+    let mut writer = SnapshotWriter::new(disk, snapshot)?;
+    machine.pages(pin, |page| writer.page(&page))?;
+    writer.finish()
+}

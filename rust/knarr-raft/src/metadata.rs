@@ -1,0 +1,16 @@
+//! The metadata of a snapshot, which both its file and the message that offers it contain.
+
+use knarr_base::{LogIndex, Term};
+
+use crate::membership::Membership;
+
+/// The metadata of a snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Snapshot {
+    /// The last entry it contains.
+    pub index: LogIndex,
+    /// That entry's term.
+    pub term: Term,
+    /// The members at that entry; empty in files from versions with only one member.
+    pub membership: Membership,
+}

@@ -1,0 +1,127 @@
+//! The trait [`Store`], which callers use to read and write.
+
+use std::sync::Arc;
+
+use knarr_base::{BoxFuture, MemberId, Revision, Term};
+
+use crate::machine::Machine;
+use crate::types::{
+    Change, KeySpace, LEVEL_VERSIONS, Lease, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit,
+};
+
+/// A store of keys with several versions. Reads never wait for a disk. Writes return once they are durable and applied.
+pub trait Store: Send + Sync {
+    /// The state in memory, which the reads below use by default. Its values are as stored, so they may be encrypted. A
+    /// store that transforms values must override every method that returns records or changes.
+    fn machine(&self) -> &Machine;
+
+    /// The revision of the last applied change.
+    fn revision(&self, space: KeySpace) -> Revision {
+        self.machine().revision(space)
+    }
+
+    /// History up to and including this revision is compacted.
+    fn compacted(&self, space: KeySpace) -> Revision {
+        self.machine().compacted(space)
+    }
+
+    /// The sizes of a space in this member's memory.
+    fn usage(&self, space: KeySpace) -> Usage {
+        self.machine().usage(space)
+    }
+
+    /// One key, now or at revision `at`.
+    fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
+        self.machine().get(space, key, at)
+    }
+
+    /// The keys from `from` to `to` (exclusive; empty: to the end), all at one revision, which is returned too. `limit`
+    /// 0 means no limit.
+    fn range(
+        &self,
+        space: KeySpace,
+        from: &[u8],
+        to: &[u8],
+        at: Option<Revision>,
+        limit: usize,
+    ) -> Result<(Page, Revision), StoreError> {
+        self.machine().range(space, from, to, at, limit)
+    }
+
+    /// Calls `visit` with the records from `from` to `to` in order, all at one revision, which is returned. `visit` can
+    /// end the walk by returning false. Nothing is copied, so this is the way to read many records at once. A writer
+    /// may be waiting meanwhile, so `visit` must be quick and must not use the store.
+    fn visit(
+        &self,
+        space: KeySpace,
+        from: &[u8],
+        to: &[u8],
+        at: Option<Revision>,
+        visit: &mut Visit<'_>,
+    ) -> Result<Revision, StoreError> {
+        self.machine().visit(space, from, to, at, visit)
+    }
+
+    /// The number of keys in a range. This walks through them, at about 20 ns per key.
+    fn count(&self, space: KeySpace, from: &[u8], to: &[u8], at: Option<Revision>) -> Result<u64, StoreError> {
+        let mut count = 0;
+        self.visit(space, from, to, at, &mut |_, _| {
+            count += 1;
+            true
+        })?;
+        Ok(count)
+    }
+    /// Executes a transaction. It is durable and applied when the future resolves.
+    fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>>;
+    /// Like [`Store::txn`], but the write may be delayed by some milliseconds to share a sync with others.
+    fn txn_unhurried(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+        self.txn(txn)
+    }
+    /// Waits until this member has everything that was acknowledged before this call, so that a read after it is
+    /// linearizable. Never uses the disk. Returns the revision of [`KeySpace::Cluster`].
+    fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>>;
+    /// Sends all changes from now on to `sink`.
+    fn subscribe(&self, sink: Arc<dyn Sink>) {
+        self.machine().subscribe(sink);
+    }
+
+    /// This member's state in its group. A store without a group is its own leader.
+    fn standing(&self) -> Standing {
+        let member = MemberId(1);
+        let (term, level) = (Term(1), LEVEL_VERSIONS);
+        Standing { member, term, leader: Some(member), leads: true, serves: true, alone: true, level }
+    }
+    /// Resolves as soon as the state differs from `known`. It never does if the state cannot change.
+    fn standing_after(&self, _known: Standing) -> BoxFuture<Standing> {
+        Box::pin(std::future::pending())
+    }
+    /// Whether the store can be rolled back by restoring a backup. If so, a future revision may have existed before,
+    /// and clients cannot resume from it.
+    fn can_go_back(&self) -> bool {
+        false
+    }
+    /// Drops history up to and including `revision` early.
+    fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>>;
+    /// Creates a lease of `seconds`, which `Op::Put` can attach keys to. They are deleted when it ends.
+    fn lease_grant(&self, lease: u64, seconds: i64) -> BoxFuture<Result<(), StoreError>>;
+    /// Ends a lease and deletes its keys.
+    fn lease_revoke(&self, lease: u64) -> BoxFuture<Result<(), StoreError>>;
+    /// Renews a lease for its whole duration, which is returned in seconds.
+    fn lease_keep_alive(&self, lease: u64) -> BoxFuture<Result<i64, StoreError>>;
+    /// A lease with its keys, and its remaining seconds.
+    fn lease(&self, lease: u64) -> BoxFuture<Result<(Lease, u64), StoreError>>;
+    /// All changes from revision `from` on, in order; [`StoreError::Compacted`] if some are no longer available.
+    fn history(&self, space: KeySpace, from: Revision) -> Result<Vec<Change>, StoreError> {
+        self.history_of(space, (from, Revision(u64::MAX)), b"")
+    }
+    /// Like [`Store::history`], but up to a revision, and only for keys that begin with `prefix`. Skipping the others
+    /// costs almost nothing.
+    fn history_of(
+        &self,
+        space: KeySpace,
+        revisions: (Revision, Revision),
+        prefix: &[u8],
+    ) -> Result<Vec<Change>, StoreError> {
+        self.machine().history_of(space, revisions, prefix)
+    }
+}
