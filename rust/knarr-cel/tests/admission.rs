@@ -7,9 +7,8 @@ use knarr_cel::activation::{Activation, Given, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::{Access, Decision};
 use knarr_value::{Value, value};
-use support::{compare, list, read, show};
 
-mod support;
+use crate::support::{compare, list, read, show};
 
 fn authorize(access: &Access, verb: &str) -> Decision {
     let Access { account, path, group, resource, subresource, namespace, name, .. } = access;

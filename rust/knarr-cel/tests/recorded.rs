@@ -1,15 +1,14 @@
 //! Goal: expressions have the same types, values, prices and errors as in Kubernetes.
 //!
 //! Method: `testdata/record` asked Kubernetes' own code about every expression in `testdata/expressions.txt`. Each answer is
-//! compared. `cargo test -p knarr-cel --test recorded -- --nocapture` prints all differences.
+//! compared. `cargo test -p knarr-cel --test main recorded -- --nocapture` prints all differences.
 
 use knarr_cel::schema::{Decl, Merge, Property};
 use knarr_cel::{Expression, Val, Variable};
 use knarr_value::{Value, value};
 use std::sync::Arc;
-use support::{compare, list, read, show};
 
-mod support;
+use crate::support::{compare, list, read, show};
 
 const LIMIT: u64 = 1_000_000;
 

@@ -4,8 +4,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod peer;
-
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
@@ -14,8 +12,9 @@ use std::time::Duration;
 
 use knarr_etcd::EtcdStore;
 use knarr_store::{KeySpace, Store, StoreError, put};
-use peer::{Etcd, wait};
 use tokio::runtime::Runtime;
+
+use crate::peer::{self, Etcd, wait};
 
 const SPACE: KeySpace = KeySpace::Cluster;
 /// For the process of a master: the directory of etcd, and its address.
@@ -51,7 +50,7 @@ struct Process {
 impl Process {
     fn start(etcd: &Etcd) -> Self {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "master", "--nocapture"])
+            .args(["--exact", "sole::master", "--nocapture"])
             .env(MASTER, format!("{} {}", etcd.dir.display(), etcd.address(0)))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

@@ -3,10 +3,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
-mod peer;
-#[path = "../../knarr-store/tests/suite/mod.rs"]
-mod suite;
-
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -23,9 +19,11 @@ use knarr_etcd::{ConnectError, CopyError, EtcdStore, Options};
 use knarr_io::SystemClock;
 use knarr_store::{Compare, KeySpace, MemoryStore, Op, Store, StoreError, Txn, put};
 use parking_lot::Mutex;
-use peer::{Etcd, wait};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::peer::{self, Etcd, wait};
+use crate::suite;
 
 const SPACE: KeySpace = KeySpace::Cluster;
 

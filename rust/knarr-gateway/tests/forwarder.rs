@@ -4,8 +4,6 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod support;
-
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -17,8 +15,9 @@ use hyper_util::rt::TokioIo;
 use knarr_gateway::forwarder::{Forwarder, Patience};
 use knarr_gateway::readiness::Group;
 use knarr_gateway::{health, listen, tls};
-use support::Pki;
 use tokio::sync::watch;
+
+use crate::support::Pki;
 
 const PATIENCE: Patience =
     Patience { pause: Duration::from_millis(20), silence: Duration::from_secs(1), trial: Duration::from_secs(1) };

@@ -3,15 +3,14 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod support;
-
 use std::time::Duration;
 
 use http::Response;
 use hyper::body::Incoming;
 use knarr_gateway::flow::FlowLimits;
-use support::{Client, World, next_piece, text};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::support::{Client, World, next_piece, text};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -3,8 +3,6 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +10,8 @@ use knarr_base::Term;
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::REQUEST_TIMEOUT;
 use knarr_store::{MemoryMember, MemoryStore};
-use support::{Client, World, next_piece};
+
+use crate::support::{Client, World, next_piece};
 
 const CONFIGMAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEADERSHIP: &str = "/knarr/v1/leadership";

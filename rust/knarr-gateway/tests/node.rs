@@ -3,8 +3,6 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,12 +16,13 @@ use knarr_gateway::node_server::{NodeHandler, NodeReply, NodeServer};
 use knarr_gateway::stream::stream_pair;
 use knarr_stream::remotecommand::exit_status;
 use knarr_stream::spdy::{Event, Headers, Role, Session};
-use support::{Client, World, next_piece, text};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role as SocketRole;
+
+use crate::support::{self, Client, World, next_piece, text};
 
 /// Answers as an agent would; `cri` is where exec and port-forward go.
 struct Node {

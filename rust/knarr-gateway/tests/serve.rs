@@ -3,8 +3,6 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +13,8 @@ use knarr_base::BoxFuture;
 use knarr_gateway::cold::{ColdHandler, ColdReply, ColdRequest};
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::statics::Document;
-use support::{World, next_piece, text};
+
+use crate::support::{self, World, next_piece, text};
 
 fn world() -> World {
     World::start("127.0.0.1:0", FlowLimits::default())

@@ -1,9 +1,8 @@
 //! Goal and method: see the module `suite`.
 
-#[path = "../../knarr-store/tests/suite/mod.rs"]
-mod suite;
-
 use knarr_io::{LocalStore, Options};
+
+use crate::suite;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_embedded_store_behaves_like_every_store() {

@@ -1,9 +1,9 @@
 //! Goal: a watch with `changedFields` omits exactly the modifications that leave these fields alone. Method: watchers
 //! that are live, and watchers that resume, over an in-memory store.
-mod common;
 
-use common::{World, frames};
 use knarr_watch::Watcher;
+
+use crate::common::{World, frames};
 
 /// `TYPE A B` of each frame, with the values of the keys a and b.
 fn seen(watcher: &mut Watcher) -> Vec<String> {

@@ -1,8 +1,6 @@
 //! Goal: a webhook makes the versions of a custom kind, is asked no more than necessary, and holds up only those who need
 //! its answer. Method: a boat whose v1 has an address and whose v2 has a host and a port, and a webhook in this process.
 
-mod common;
-
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -10,12 +8,13 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{World, brief, frames};
 use knarr_admission::Target;
 use knarr_base::BoxFuture;
 use knarr_machinery::{Form, Request, Response, Webhooks};
 use knarr_schema::CompiledKind;
 use knarr_value::{Value, json, value};
+
+use crate::common::{World, brief, frames};
 
 #[derive(Default)]
 struct Webhook {

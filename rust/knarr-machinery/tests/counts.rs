@@ -1,12 +1,12 @@
 //! Goal: concurrent writers never exceed a limit that they share, and none of them fails because of the concurrency.
 //! Method: a plugin limits the total size of all ConfigMaps to the size of the Secret `bound`. There are two masters,
 //! and one has not yet seen the writes of the other.
-mod common;
 
-use common::World;
 use knarr_schema::admission::{AdmissionRequest, Count, Pass, Plugin, Read, Reads, found};
 use knarr_schema::{Library, Natives};
 use knarr_value::{Value, value};
+
+use crate::common::World;
 
 struct Sizes;
 

@@ -2,15 +2,14 @@
 //! watch frames. Method: expected texts recorded from kube-apiserver 1.34; protobuf is decoded and compared with the
 //! JSON.
 
-mod common;
-
-use common::{World, frames};
 use knarr_machinery::{Accept, Encoding, Form, Response};
 use knarr_schema::library::Conversion;
 use knarr_schema::{Library, Natives};
 use knarr_value::{Value, json, protobuf, value};
 use knarr_watch::{WatchItem, Watcher};
 use std::task::{Context, Poll, Waker};
+
+use crate::common::{World, frames};
 
 /// Without what differs from run to run.
 fn plain(mut value: Value) -> String {

@@ -1,11 +1,11 @@
 //! Goal: limits, quotas, Pod Security levels, and the classes of pods and Ingresses change and refuse objects as in
 //! Kubernetes, with the same texts. Method: the declared kinds, each with one admission plugin, and an in-memory store.
-mod common;
 
-use common::{World, run};
 use knarr_machinery::Response;
 use knarr_store::{KeySpace, Store};
 use knarr_value::{Value, value};
+
+use crate::common::{World, run};
 
 fn world(plugin: &str, kinds: &[&str]) -> World {
     let world = World::new();

@@ -1,10 +1,9 @@
 //! Goal: the special behavior of pods, namespaces, Services, Scale, Leases, Events and apply is as in kube-apiserver
 //! 1.34. Method: requests to an in-memory store; the expected texts and states were recorded from the real one.
 
-mod common;
-
-use common::{World, frames};
 use knarr_value::Value;
+
+use crate::common::{self, World, frames};
 
 fn revision(object: &Value) -> u64 {
     object.str_at(&["metadata", "resourceVersion"]).parse().expect("a revision")

@@ -1,8 +1,6 @@
 //! Goal: objects with very many small parts can be written and deleted. Method: every verb, on lists and maps of 10,000.
 
-mod common;
-
-use common::World;
+use crate::common::World;
 
 const PARTS: usize = 10_000;
 

@@ -2,14 +2,14 @@
 //! a seed. After each write, lists of everything and of one namespace are compared with lists that are read from the
 //! store (which a limit enforces), also with concurrent readers.
 
-mod common;
-
 use std::sync::atomic::Ordering;
 
-use common::World;
 use knarr_base::{Rng, SeededRng};
 use knarr_machinery::Response;
 use knarr_value::Value;
+
+use crate::common;
+use crate::common::World;
 
 /// The list, and whether it was assembled from cached pieces. In that case, its end is a separate piece. For an empty
 /// list, this is unknown.

@@ -4,11 +4,10 @@
 
 #![allow(clippy::expect_used)]
 
-mod common;
-
-use common::{World, brief, frames};
 use knarr_base::Term;
 use knarr_store::StoreError;
+
+use crate::common::{self, World, brief, frames};
 
 const ONE: &str = r#"{"metadata":{"name":"one"},"data":{"a":"1"}}"#;
 

@@ -1,9 +1,9 @@
 //! Goal: each Node has its own range of pod addresses, from its creation to its deletion. Method: requests to an
 //! in-memory store.
-mod common;
 
-use common::World;
 use knarr_value::{Value, json, value};
+
+use crate::common::World;
 
 /// A cluster of `prefix`, each node a /24.
 fn world(prefix: u8) -> World {

@@ -1,15 +1,16 @@
 //! Goal: if an object that admission has read changes before the write, the write is decided again. This also holds for
 //! reads of all objects of a kind. Method: PriorityClasses, of which only one may be the default, and a hook that
 //! creates a second one while the first is being decided.
-mod common;
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use common::World;
 use knarr_base::BoxFuture;
 use knarr_machinery::{HookAnswer, HookCall, Hooks, Machinery, Request, Status};
 use knarr_value::{Value, value};
+
+use crate::common;
+use crate::common::World;
 
 /// Sends a request during a hook call, once. Counts the calls.
 #[derive(Default)]

@@ -1,13 +1,12 @@
 //! Goal: kinds come, change and go while the server serves: who watches one that goes is told by the end of the stream, who watches
 //! another notices nothing, and what is stored is found by fields that were declared later. Method: requests over a store in memory.
 
-mod common;
-
 use std::task::{Context, Poll, Waker};
 
-use common::{World, frames};
 use knarr_value::{Value, json, value};
 use knarr_watch::Watcher;
+
+use crate::common::{World, frames};
 
 fn config_map(version: &str) -> Value {
     let all = json::from_slice(include_bytes!("../testdata/kinds.json")).expect("kinds");

@@ -1,15 +1,14 @@
 //! Renewals of Leases. Goal: an update that changes the time only is written without the long way, and nobody can tell. Method: a dry
 //! run goes the long way, so it says what each update must come to.
 
-mod common;
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use common::{World, brief, frames};
 use knarr_base::User;
 use knarr_machinery::Response;
 use knarr_value::{Value, json};
+
+use crate::common::{World, brief, frames};
 
 const SECOND: i64 = 1_000_000;
 

@@ -1,10 +1,9 @@
 //! Goal: a binding and an apply of a Scale change the object as in kube-apiserver 1.34, and an object that is too large
 //! only because of its managedFields is stored without them. Method: requests recorded from the real one.
 
-mod common;
-
-use common::World;
 use knarr_value::{Value, json};
+
+use crate::common::World;
 
 const APPLY: &str = "application/apply-patch+yaml";
 

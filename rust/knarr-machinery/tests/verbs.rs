@@ -1,11 +1,10 @@
 //! Goal: each verb responds like kube-apiserver 1.34. Method: requests to an in-memory store; the expected codes,
 //! reasons and texts were recorded from the real one.
 
-mod common;
-
-use common::{World, brief, frames};
 use knarr_machinery::{Accept, Encoding, Form};
 use knarr_value::Value;
+
+use crate::common::{World, brief, frames};
 
 fn revision(object: &Value) -> u64 {
     object.str_at(&["metadata", "resourceVersion"]).parse().expect("a revision")

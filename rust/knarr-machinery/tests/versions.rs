@@ -1,15 +1,14 @@
 //! Goal: a kind may have several served versions, and store its objects in one after the other; owners of fields are told by the version
 //! they spoke of. Method: a note whose v1 is one text and whose v2 has two parts, over a store in memory.
 
-mod common;
-
 use std::sync::Arc;
 
-use common::World;
 use knarr_schema::library::Conversion;
 use knarr_schema::{Library, Natives};
 use knarr_store::{KeySpace, Store};
 use knarr_value::{Value, json, stored, value};
+
+use crate::common::World;
 
 fn split(note: &mut Value) {
     if let Some(Value::Str(text)) = note.remove_path(&["data", "text"]) {

@@ -1,6 +1,6 @@
 //! Goal and method: see the module `suite`.
 
-mod suite;
+use crate::suite;
 
 #[tokio::test]
 async fn the_store_in_memory_behaves_like_every_store() {

@@ -1,0 +1,8 @@
+//! The crate's integration tests. They share one binary, which compiles much faster than one for each file.
+
+mod forwarder;
+mod limits;
+mod masters;
+mod node;
+mod serve;
+mod support;

@@ -1,0 +1,7 @@
+//! The crate's integration tests. They share one binary, which compiles much faster than one for each file.
+
+mod fuzzed;
+mod laws;
+mod steps;
+mod tables;
+mod verdicts;

@@ -1,0 +1,19 @@
+//! The crate's integration tests. They share one binary, which compiles much faster than one for each file.
+
+mod changed_fields;
+mod common;
+mod conversion;
+mod counts;
+mod forms;
+mod guards;
+mod kinds;
+mod large;
+mod lists;
+mod masters;
+mod ranges;
+mod reads;
+mod removal;
+mod renewals;
+mod subresources;
+mod verbs;
+mod versions;

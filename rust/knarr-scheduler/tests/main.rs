@@ -1,0 +1,12 @@
+//! The crate's integration tests. They share one binary, which compiles much faster than one for each file.
+
+mod configuration;
+mod decisions;
+mod gangs;
+mod laws;
+mod plain;
+mod preemption;
+mod relations;
+mod snapshot;
+mod volume_binding;
+mod volumes;
