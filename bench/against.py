@@ -15,11 +15,12 @@ from collections.abc import Sequence
 from pathlib import Path
 from statistics import median
 
-from bench.harness import objects, report
+from bench.harness import report
 from bench.harness.results import Figure
-from bench.harness.sides import Knarr, Side
-from bench.processes import exit_on_sigterm
 from bench.rates import WORKLOADS, Workload, run
+from tests.support import objects
+from tests.support.processes import exit_on_sigterm
+from tests.support.sides import Knarr, Side
 
 RATIO_MAX = 1.05
 # enough for some seconds of CPU time each, which is counted in hundredths of a second

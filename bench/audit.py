@@ -8,9 +8,10 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from bench import processes, rates
+from bench import rates
 from bench.harness.results import Figure
-from bench.harness.sides import Knarr
+from tests.support import processes
+from tests.support.sides import Knarr
 
 ROUNDS = 5
 WITHOUT = "no audit"

@@ -16,8 +16,8 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness.results import Figure
-from bench.harness.sides import Knarr
-from bench.programs import ROOT, python_with
+from tests.support.programs import ROOT, python_with
+from tests.support.sides import Knarr
 
 GETS = 10_000
 # fewer are enough for the other clients, and kr8s takes minutes for 10,000

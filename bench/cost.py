@@ -8,11 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from bench import processes
-from bench.harness import objects
-from bench.harness.http2 import Connection, Request
 from bench.harness.results import KNARR, Figure, column
-from bench.harness.servers import Composed, Floor
+from tests.support import objects, processes
+from tests.support.http2 import Connection, Request
+from tests.support.servers import Composed, Floor
 
 ROUNDS = 3
 CREATES = 2000

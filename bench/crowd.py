@@ -27,9 +27,9 @@ from knarr.network.linux import netlink, nft_monitor
 
 from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, KUBERNETES, Figure, Unavailable
-from bench.harness.sides import NODE, Knarr
-from bench.processes import cpu_seconds_with_children, resident_bytes
-from bench.programs import program
+from tests.support.processes import cpu_seconds_with_children, resident_bytes
+from tests.support.programs import program
+from tests.support.sides import NODE, Knarr
 
 NODES = 10_000
 PODS_CIDR = "100.64.0.0/10"

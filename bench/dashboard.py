@@ -20,10 +20,10 @@ from knarr.client.resources import PODS
 from knarr.load.nodes import HollowNodes
 from playwright.sync_api import Page
 
-from bench.browser import chromium, dashboard
 from bench.harness.results import KNARR, Figure, column
-from bench.harness.sides import Knarr
-from bench.processes import MB, command_of, resident_bytes, with_children
+from tests.support.browser import chromium, dashboard
+from tests.support.processes import MB, command_of, resident_bytes, with_children
+from tests.support.sides import Knarr
 
 PODS_PER_NODE = 10
 BATCH = 200

@@ -10,10 +10,10 @@ from pathlib import Path
 from knarr import Client
 from knarr.sdk.sync import SyncClient
 
-from bench import processes
 from bench.harness.results import Figure, column
-from bench.harness.sides import Knarr, Side
-from bench.peer import CONTROLLERS, SCHEDULER, Peer
+from tests.support import processes
+from tests.support.peer import CONTROLLERS, SCHEDULER, Peer
+from tests.support.sides import Knarr, Side
 
 PODS = 100
 MANY = 5_000

@@ -9,14 +9,14 @@ import sys
 from pathlib import Path
 
 from bench.harness.results import KNARR, KUBERNETES, Figure
-from bench.peer import Peer
-from bench.processes import MB, median, settled_bytes
+from tests.support.peer import Peer
+from tests.support.processes import MB, median, settled_bytes
 
 ROUNDS = 5
 PROGRAM = """
 import json, os, time
 from knarr import Cluster
-from bench.processes import resident_bytes
+from tests.support.processes import resident_bytes
 spec = {"containers": [{"name": "c", "image": "i"}]}
 pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec}
 before = resident_bytes([os.getpid()])

@@ -6,20 +6,16 @@ from __future__ import annotations
 import json
 import os
 import signal
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.harness import objects
 from bench.harness.results import Figure, Unavailable, merged
-from bench.harness.sides import Knarr, Side
-from bench.peer import APISERVER, Peer
-from bench.programs import ROOT
 from bench.rates import Workload, rates, run
-
-sys.path.insert(0, str(ROOT / "tests"))
-from etcds import Etcd, etcd
+from tests.support import objects
+from tests.support.etcds import Etcd, etcd
+from tests.support.peer import APISERVER, Peer
+from tests.support.sides import Knarr, Side
 
 STORED = 100_000  # pods; PODS=N: another number
 RESTART_SECONDS_MAX = 600.0

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 from bench.harness.results import KNARR, Figure, Unavailable
-from bench.programs import ROOT
+from tests.support.programs import ROOT
 
 
 def measure(_directory: Path) -> list[Figure]:

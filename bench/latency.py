@@ -7,9 +7,9 @@ import os
 import subprocess
 import time
 
-from bench.harness.sides import Side
-from bench.processes import median
-from bench.programs import program
+from tests.support.processes import median
+from tests.support.programs import program
+from tests.support.sides import Side
 
 PODS = 11
 IMAGE = "knarr.dev/busybox:1"

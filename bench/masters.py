@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.harness import objects
-from bench.harness.http2 import Connection
 from bench.harness.results import KNARR, Figure, column
-from bench.processes import median
+from tests.support import objects
+from tests.support.http2 import Connection
+from tests.support.processes import median
 
 COMMAND = str(Path(sys.executable).with_name("knarr"))
 NET, PORT = "127.80.0", 7443

@@ -6,11 +6,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench import processes
-from bench.harness import objects
-from bench.harness.http2 import Connection, Request
 from bench.harness.results import Figure, column
-from bench.harness.sides import Knarr, Side
+from tests.support import objects, processes
+from tests.support.http2 import Connection, Request
+from tests.support.sides import Knarr, Side
 
 PODS, WATCHES = 50_000, 10_000
 IN_FLIGHT = 64

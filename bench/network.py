@@ -15,10 +15,10 @@ from knarr import Client
 from knarr.sdk.sync import SyncClient
 
 from bench import latency
-from bench.harness.hosts import two_hosts
 from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, Figure
-from bench.harness.sides import local_images
+from tests.support.host_clusters import two_hosts
+from tests.support.sides import local_images
 
 PORT, ROUNDS, SERVICES = 9100, 5, 1000
 SECONDS_MAX = 300

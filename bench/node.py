@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from bench import peer, processes
 from bench.harness.isolation import isolated
 from bench.harness.results import Figure, column
-from bench.harness.sides import Knarr, Side
 from bench.latency import ready_seconds
-from bench.programs import program
+from tests.support import peer, processes
+from tests.support.programs import program
+from tests.support.sides import Knarr, Side
 
 # how long to wait after a start until the processes are idle, and how long to measure then
 CALM_SECONDS, IDLE_SECONDS = 10, 15

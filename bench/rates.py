@@ -10,12 +10,11 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from bench import processes
-from bench.harness import objects
 from bench.harness.results import Figure, Unavailable, column
-from bench.harness.sides import Knarr, Side
-from bench.peer import Peer
-from bench.programs import ROOT, go
+from tests.support import objects, processes
+from tests.support.peer import Peer
+from tests.support.programs import ROOT, go
+from tests.support.sides import Knarr, Side
 
 STARTS = 3
 WORKLOAD_SECONDS_MAX = 1800

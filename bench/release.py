@@ -13,16 +13,16 @@ from statistics import median
 
 from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, RELEASE, Figure
-from bench.harness.sides import Knarr
 from bench.node import measure_side
-from bench.programs import ROOT, program
+from tests.support.programs import ROOT, program
+from tests.support.sides import Knarr
 
 ROUNDS = 3
 
 
 def release(commit: str = RELEASE) -> Path:
     """Its `knarr`, which is built the first time."""
-    command: list[str | Path] = ["sh", ROOT / "tests" / "release.sh", commit]
+    command: list[str | Path] = ["sh", ROOT / "tests/programs/release.sh", commit]
     return Path(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
 
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bench.peer import APISERVER, Peer
+from tests.support.peer import APISERVER, Peer
 
 SMALL = {
     "density": "--nodes 2 --count 5 --duration 0.5",

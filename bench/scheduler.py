@@ -7,10 +7,10 @@ import subprocess
 from pathlib import Path
 
 from bench.harness.results import KNARR, Figure
-from bench.harness.sides import Knarr
-from bench.programs import ROOT
 from bench.scale import rules
 from bench.scale.runs import load
+from tests.support.programs import ROOT
+from tests.support.sides import Knarr
 
 LABELS = {
     "plain": "plain pods",

@@ -6,8 +6,8 @@ from pathlib import Path
 from statistics import median
 
 from bench.harness.results import FIRST_RELEASE, KNARR, Figure
-from bench.harness.sides import Knarr
 from bench.release import compile_python, release
+from tests.support.sides import Knarr
 
 ROUNDS = 9
 

@@ -12,10 +12,10 @@ from pathlib import Path
 from statistics import median
 
 from bench.harness.results import KUBERNETES, Figure, Unavailable
-from bench.harness.sides import Knarr, Side
-from bench.peer import Peer
-from bench.programs import ROOT
 from bench.rates import WORKLOADS, kload, run
+from tests.support.peer import Peer
+from tests.support.programs import ROOT
+from tests.support.sides import Knarr, Side
 
 ROUNDS = 3
 

@@ -16,7 +16,7 @@ from typing import Any
 from knarr import Cluster
 
 from bench.harness.results import Figure, Unavailable
-from bench.programs import program
+from tests.support.programs import program
 
 PODS, REPLICAS, NODE_PODS, BROKEN_EVERY = 100_000, 100, 100, 100
 LOOK_SECONDS = 5.0

@@ -12,14 +12,11 @@ import hypothesis
 import pytest
 from knarr import _core
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
-from long_tests import is_long
-from targets import Target, given
-
 from tests.cluster.agent.dockerd import shared
-from tests.cluster.hosts import HostCluster, hosts
+from tests.support.clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
+from tests.support.hosts import HostCluster, hosts
+from tests.support.long_tests import is_long
+from tests.support.targets import Target, given
 
 # The tests start thousands of Python processes. Without cached bytecode, each would compile its modules again.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)

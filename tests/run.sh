@@ -28,7 +28,7 @@ seed=${SEED:-1}
 # one target directory and one profile for the wheel, the tests and clippy
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$seed" PYTHONHASHSEED="$seed"
 cores=$(nproc)
-[ "$cores" -le 8 ] || cores=8 # tests/clusters.py has ports for 16 processes
+[ "$cores" -le 8 ] || cores=8 # tests/support/clusters.py has ports for 16 processes
 CRATES='--workspace --exclude knarr-py --exclude knarr-sim'
 
 use_rust() {
@@ -43,12 +43,12 @@ use_python() {
 }
 # Kubernetes' Go modules have golden objects, and the sources that the generated tables are compared with.
 use_go() {
-    go=$(sh tests/go.sh 2>/dev/null) || { build && go=$(sh tests/go.sh); } # without Go, it is installed into .venv
+    go=$(sh tests/programs/go.sh 2>/dev/null) || { build && go=$(sh tests/programs/go.sh); } # without Go, it is installed into .venv
     PATH=$PATH:$(dirname "$go")
     for module in k8s.io/api@v0.34.2 k8s.io/apimachinery@v0.34.2; do "$go" mod download "$module"; done
 }
 use_etcd() {
-    ETCD=$(sh tests/etcd.sh)
+    ETCD=$(sh tests/programs/etcd.sh)
     export ETCD
 }
 
@@ -106,16 +106,16 @@ prepare_cluster() {
     install_packages curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl strace=strace
     use_python
     use_etcd
-    KUBECTL=$(sh tests/kubectl.sh)
-    KUBE_SCHEDULER=$(sh tests/kube-scheduler.sh)
+    KUBECTL=$(sh tests/programs/kubectl.sh)
+    KUBE_SCHEDULER=$(sh tests/programs/kube-scheduler.sh)
     export KUBECTL KUBE_SCHEDULER
-    for name in victoria-logs fluentforward; do sh tests/program.sh $name >/dev/null; done
+    for name in victoria-logs fluentforward; do sh tests/programs/get.sh $name >/dev/null; done
     # Without micromamba, the tests of S3 are skipped.
-    ! command -v micromamba >/dev/null || sh tests/program.sh weed >/dev/null
+    ! command -v micromamba >/dev/null || sh tests/programs/get.sh weed >/dev/null
 }
 # These tests mostly wait for other processes.
 cluster_tests() {
-    pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$((cores * 2))}" --dist loadfile \
+    pytest tests --ignore tests/unit --ignore tests/tidy --ignore tests/manual -m "$1" -n "${WORKERS:-$((cores * 2))}" --dist loadfile \
         --no-loadscope-reorder --durations=10
 }
 run_cluster() { cluster_tests 'not long'; }

@@ -86,7 +86,7 @@ def main(argv: list[str] | None = None) -> int:
             code = sizes.main(options.nodes, **variant)
         return max(code, generate("results", check=False)) if options.record else code
     if options.tool == "peer":
-        from bench.peer import run_against
+        from tests.support.peer import run_against
 
         if not options.command:
             parser.error("peer: name a command, for example sh")

@@ -4,7 +4,7 @@ on:
   push:
     tags: ["v*"]
   pull_request:
-    paths: [.github/workflows/packages.yml, deploy/**, pyproject.toml, tests/packages.sh, tests/packages/**]
+    paths: [.github/workflows/packages.yml, deploy/**, pyproject.toml, tests/manual/packages/run.sh, tests/manual/packages/**]
   workflow_dispatch:
 
 permissions:
@@ -43,4 +43,4 @@ jobs:
         with:
           name: packages
           path: dist
-      - run: sudo sh tests/packages.sh ${{ matrix.stages }}
+      - run: sudo sh tests/manual.sh packages ${{ matrix.stages }}

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.harness.results import Figure, Unavailable
-from bench.processes import exit_on_sigterm
-from bench.programs import ROOT
+from tests.support.processes import exit_on_sigterm
+from tests.support.programs import ROOT
 
 SETUP = (
     "ip link set lo up && ip link add bench0 up type bridge && ip address add 192.0.2.77/24 dev bench0 && "

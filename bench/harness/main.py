@@ -13,7 +13,7 @@ from pathlib import Path
 
 from bench.harness import report, results
 from bench.harness.results import Unavailable
-from bench.processes import exit_on_sigterm
+from tests.support.processes import exit_on_sigterm
 
 PARTS = {
     "rates": "bench.rates:measure",

@@ -29,9 +29,9 @@ from typing import Any
 
 from bench.harness import report
 from bench.harness.results import KNARR, KUBECTL, Figure
-from bench.harness.sides import Knarr, Side, require_containers
-from bench.processes import exit_on_sigterm
-from bench.programs import program
+from tests.support.processes import exit_on_sigterm
+from tests.support.programs import program
+from tests.support.sides import Knarr, Side, require_containers
 
 HERE = Path(__file__).parent
 CONTAINERS = "containers"

@@ -26,12 +26,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.harness.results import Figure
-from bench.harness.sides import Knarr, Side
 from bench.limits import shapes
 from bench.limits.api import Request, Session, User, encode, post
 from bench.limits.shapes import MAPS, MERGE, NAMESPACE, PROTOBUF, SHAPES
-from bench.peer import Peer
-from bench.processes import exit_on_sigterm
+from tests.support.peer import Peer
+from tests.support.processes import exit_on_sigterm
+from tests.support.sides import Knarr, Side
 
 CONNECTIONS = 32
 SECONDS = 5

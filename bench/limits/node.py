@@ -22,7 +22,7 @@ from typing import NamedTuple
 
 from knarr.kits.system import netns
 
-from bench.processes import peak_bytes
+from tests.support.processes import peak_bytes
 
 GROWTH_MAX = 15
 MEMORY_MB_MAX = 100

@@ -20,13 +20,13 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from bench.harness.results import Figure, column
-from bench.harness.sides import Knarr, Side
 from bench.limits import node
 from bench.limits.api import Session, User
 from bench.limits.fields import generated
 from bench.limits.shapes import NAMESPACE, SHAPES, Shape
-from bench.peer import Peer
-from bench.processes import exit_on_sigterm
+from tests.support.peer import Peer
+from tests.support.processes import exit_on_sigterm
+from tests.support.sides import Knarr, Side
 
 ITEMS = 500
 ROUNDS = 3

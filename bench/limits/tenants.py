@@ -17,14 +17,14 @@ from knarr import Client
 from knarr.kits.system import netns
 from knarr.sdk.sync import SyncClient
 
-from bench.harness.hosts import HostCluster, cluster_of
 from bench.harness.isolation import isolated
 from bench.harness.results import Figure, column
-from bench.harness.sides import local_images
 from bench.limits import noisy_tenant
 from bench.limits.api import Request, Session, User, post
 from bench.limits.noisy_tenant import dns_query, pod_spec
-from bench.processes import cpu_seconds, peak_bytes, status_bytes
+from tests.support.host_clusters import HostCluster, cluster_of
+from tests.support.processes import cpu_seconds, peak_bytes, status_bytes
+from tests.support.sides import local_images
 
 NAMESPACE = "ordinary"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"

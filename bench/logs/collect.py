@@ -13,9 +13,9 @@ from knarr.agent.log_store.sources import LogSource
 from knarr.logs.query import LogQuery
 from knarr.logs.settings import LogSettings
 
-from bench.harness.sides import NODE
 from bench.logs.corpus import NAMESPACE
-from bench.processes import peak_bytes
+from tests.support.processes import peak_bytes
+from tests.support.sides import NODE
 
 
 def open_store(directory: Path) -> LogStore:

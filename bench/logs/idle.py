@@ -8,11 +8,11 @@ from pathlib import Path
 
 from knarr import Client
 
-from bench import processes
 from bench.harness.isolation import isolated
 from bench.harness.results import Figure, column
-from bench.harness.sides import Knarr
 from bench.latency import pod
+from tests.support import processes
+from tests.support.sides import Knarr
 
 PODS = 100
 CALM_SECONDS, IDLE_SECONDS = 15, 30

@@ -16,14 +16,14 @@ from urllib.parse import urlencode
 
 from knarr.logs.query import SEARCH_PATH, LogQuery
 
-from bench import processes
 from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, VICTORIALOGS, Figure, Unavailable
-from bench.harness.sides import Knarr
 from bench.logs import corpus, victorialogs
 from bench.logs.collect import open_store
-from bench.processes import MB
-from bench.programs import ROOT, program
+from tests.support import processes
+from tests.support.processes import MB
+from tests.support.programs import ROOT, program
+from tests.support.sides import Knarr
 
 TEXT_BYTES = 10**9
 PATTERNS = {"words": "timeout|refused", "no words": r"[ :]5\d\d\D+\d{4}[ .]"}

@@ -13,10 +13,10 @@ from urllib.parse import urlencode
 
 from knarr._core import LogExport, LogStore
 
-from bench import processes
 from bench.harness.results import Unavailable
-from bench.harness.servers import free_port, is_listening
-from bench.programs import program
+from tests.support import processes
+from tests.support.programs import program
+from tests.support.servers import free_port, is_listening
 
 _STREAM = "kubernetes.namespace_name,kubernetes.pod_name,kubernetes.container_name"
 

@@ -16,10 +16,10 @@ from pathlib import Path
 from knarr import Client
 
 from bench.harness.results import KNARR, KOPF, Figure, Unavailable, column
-from bench.harness.sides import Knarr
 from bench.operators.with_knarr import WIDGETS
-from bench.processes import MB, cpu_seconds, resident_bytes
-from bench.programs import ROOT, python_with
+from tests.support.processes import MB, cpu_seconds, resident_bytes
+from tests.support.programs import ROOT, python_with
+from tests.support.sides import Knarr
 
 OBJECTS = 10_000
 CREATES_AT_ONCE = 50

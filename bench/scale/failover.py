@@ -25,15 +25,13 @@ from urllib.parse import quote
 
 from knarr import _core
 
-from bench.harness.http2 import Connection
 from bench.masters import Group, Host, three
-from bench.programs import ROOT
 from bench.scale import usage
 from bench.scale.churning import QUIET_SECONDS
 from bench.scale.runs import Row, load
-
-sys.path.insert(0, str(ROOT / "tests"))
-from etcds import etcd  # type: ignore[import-not-found]
+from tests.support.etcds import etcd  # type: ignore[import-not-found]
+from tests.support.http2 import Connection
+from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
 FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")

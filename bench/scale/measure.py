@@ -8,10 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from bench.harness import report, results
-from bench.harness.sides import Knarr, Side
-from bench.peer import Peer
-from bench.processes import exit_on_sigterm
 from bench.scale.runs import Row, load
+from tests.support.peer import Peer
+from tests.support.processes import exit_on_sigterm
+from tests.support.sides import Knarr, Side
 
 SCENARIO = Path(__file__).with_name("steady.py")
 MEASURED_SECONDS = 50  # the end of the minute of steady load

@@ -21,12 +21,12 @@ from knarr.client import HttpClient, load_kubeconfig
 from knarr.load.host import connections
 from knarr.load.nodes import HollowNodes
 
-from bench import processes
 from bench.harness.results import KNARR, Figure, Unavailable, column
-from bench.harness.sides import IGNORE_HOST_CONFIG, Knarr
 from bench.scale.failover import Writer
 from bench.scale.runs import Row
 from bench.scale.steady import POD
+from tests.support import processes
+from tests.support.sides import IGNORE_HOST_CONFIG, Knarr
 
 NODES, PODS, WATCHES, RENEWAL_SECONDS = 20_000, 1_000_000, 3, 40
 # The numbers in names have a fixed width, so that a copy is as long as its original.

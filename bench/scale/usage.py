@@ -7,9 +7,9 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from bench import processes
 from bench.masters import Group, Host
 from bench.scale.runs import Row
+from tests.support import processes
 
 MIB = 1 << 20
 

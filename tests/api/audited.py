@@ -1,6 +1,6 @@
 """Requests whose audit events must equal those of kube-apiserver.
 
-usage: PYTHONPATH=.:tests .venv/bin/python tests/api/audited.py
+usage: .venv/bin/python -m tests.api.audited
 
 This starts a kube-apiserver, and saves its events in audited.jsonl, which test_audit.py compares with knarr's. Each
 request has its name as its Audit-ID. Times, uids, revisions and credentials are replaced by placeholders.
@@ -20,14 +20,13 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
 
-import aggregated
-import webhooks
 from knarr import Client, codec
 from knarr.cluster.pki import host_certificates
 from knarr.kits.crypto.certificates import Leaf
-from polling import DEADLINE_SECONDS, eventually
 
-from bench.peer import APISERVER, Peer
+from tests.api import aggregated, webhooks
+from tests.support.peer import APISERVER, Peer
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 RECORDING = Path(__file__).with_suffix(".jsonl")
 POLICY = Path(__file__).with_name("audit-policy.yaml")

@@ -1,7 +1,7 @@
 """Sends generated requests with unusual paths, methods and parameters to kube-apiserver and knarr, and prints those
 for which knarr allows more, or has a route that Kubernetes lacks.
 
-usage: PYTHONPATH=.:tests .venv/bin/python tests/api/authorization.py [COUNT] [--record]
+usage: .venv/bin/python -m tests.api.authorization [COUNT] [--record]
 
 It starts both servers on loopback, or uses the throwaway kube-apiserver of TARGET_KUBECONFIG. --record saves
 kube-apiserver's first responses in authorization.txt, which test_access.py replays. A line there is
@@ -21,10 +21,10 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 
 from knarr.testing.cluster import Cluster
-from targets import Target, given
-from teams import ANONYMOUS, NODE, headers_of, populate
 
-from bench.peer import Peer
+from tests.api.teams import ANONYMOUS, NODE, headers_of, populate
+from tests.support.peer import Peer
+from tests.support.targets import Target, given
 
 RECORDING = Path(__file__).with_suffix(".txt")
 RECORDED_COUNT = 1000

@@ -2,21 +2,17 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 from knarr.testing.cluster import Cluster
-from targets import Target, given
 
-from bench.harness import objects
-from bench.harness.servers import Composed
-
-sys.path.insert(0, str(Path(__file__).parent))
-
-from teams import populate
+from tests.api.teams import populate
+from tests.support import objects
+from tests.support.servers import Composed
+from tests.support.targets import Target, given
 
 
 @pytest.fixture

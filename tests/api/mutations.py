@@ -1,6 +1,6 @@
 """Changes every field of valid pods, Services, nodes and volumes to odd values, and notes how a server responds.
 
-usage: PYTHONPATH=.:tests:tests/api python -m tools peer --no-controllers python tests/api/mutations.py
+usage: python -m tools peer --no-controllers python -m tests.api.mutations
 
 That records kube-apiserver's responses in validation/responses.json.gz, and test_validation.py expects the same from
 knarr. The examples are in validation/KIND.yaml: a `base` object, and for each verb (`create`, `update`, or a
@@ -20,8 +20,9 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from schemas import fields_of, item_of
-from targets import Answer, Target, given
+
+from tests.api.schemas import fields_of, item_of
+from tests.support.targets import Answer, Target, given
 
 EXAMPLES = Path(__file__).parent / "validation"
 RESPONSES = EXAMPLES / "responses.json.gz"

@@ -24,8 +24,9 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import yaml
-from polling import eventually
-from targets import Answer, Target
+
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 STEERING = {"as", "keep", "show", "only", "raw", "size", "until"}
 # written on one line each: they are compared as a whole, and one line per field would hide the rest

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from polling import eventually
-from targets import Answer, Target
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 Object = dict[str, Any]
 

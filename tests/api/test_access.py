@@ -4,10 +4,11 @@ With TARGET_KUBECONFIG, the same tests run against a throwaway kube-apiserver (s
 from __future__ import annotations
 
 import pytest
-from authorization import RECORDING, differences
-from clusters import eventually
-from targets import Target
-from teams import CONTAINER, NODE, POD, RBAC, Object, ensure, named, resource_slice, send
+
+from tests.api.authorization import RECORDING, differences
+from tests.api.teams import CONTAINER, NODE, POD, RBAC, Object, ensure, named, resource_slice, send
+from tests.support.clusters import eventually
+from tests.support.targets import Target
 
 A = "/api/v1/namespaces/a"
 STORAGE = "/apis/storage.k8s.io/v1"

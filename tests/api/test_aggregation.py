@@ -14,10 +14,11 @@ from http.client import HTTPSConnection
 from typing import Any
 
 import pytest
-from aggregated import Backend, Handler, Object, serving
 from knarr import Cluster
-from polling import eventually
-from scrapes import Scrape
+
+from tests.api.aggregated import Backend, Handler, Object, serving
+from tests.support.polling import eventually
+from tests.support.scrapes import Scrape
 
 API_SERVICES = "/apis/apiregistration.k8s.io/v1/apiservices"
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"

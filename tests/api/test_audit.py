@@ -9,9 +9,7 @@ import threading
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
-import audited
 import pytest
-from audit_receiver import receiving
 from knarr.apiserver import ApiServer, Options
 from knarr.apiserver.audit import AuditOptions, backend
 from knarr.apiserver.audit.log_file import LogFile
@@ -19,7 +17,10 @@ from knarr.apiserver.audit.webhook import Webhook
 from knarr.apiserver.http import Response, Route, User
 from knarr.client.audit_files import read_policy, read_webhook
 from knarr.testing import cluster as testing
-from polling import DEADLINE_SECONDS, eventually
+
+from tests.api import audited
+from tests.support.audit_receiver import receiving
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 
 class Served(NamedTuple):

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import http.client
 import ssl
-import sys
 from collections.abc import Iterator
 from contextlib import closing, nullcontext
 from dataclasses import replace
@@ -13,12 +12,10 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
-from clusters import eventually
 from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.oid import ExtendedKeyUsageOID
-from etcds import Etcd
 from knarr import _core
 from knarr.client.errors import ConnectionFailed
 from knarr.client.http import HttpClient
@@ -27,11 +24,11 @@ from knarr.cluster.pki.host_certificates import ensure_authority
 from knarr.kits.crypto.certificates import PEM, general_names, make_key, pem_of_key
 from knarr.testing.cluster import Cluster
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from targets import Target
-from teams import named, send
-from webhooks import allow, serving
+from tests.api.teams import named, send
+from tests.api.webhooks import allow, serving
+from tests.support.clusters import eventually
+from tests.support.etcds import Etcd
+from tests.support.targets import Target
 
 SUBJECT = x509.Name.from_rfc4514_string("CN=ada,O=system:masters")
 VERSION_3 = bytes.fromhex("a003020102")

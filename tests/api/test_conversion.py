@@ -6,22 +6,18 @@ from __future__ import annotations
 
 import json
 import re
-import sys
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import pytest
-from targets import Answer, Target
-
-sys.path.insert(0, str(Path(__file__).parent))
-
-import targets
 from knarr import Cluster
-from polling import eventually
-from webhooks import Review, Webhook, serving
+
+from tests.api.webhooks import Review, Webhook, serving
+from tests.support import targets
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 NAMESPACE = "conversion"
 DEFINITIONS = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions"

@@ -6,9 +6,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from polling import eventually
-from targets import Answer, Target
-from teams import ensure
+
+from tests.api.teams import ensure
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 BOATS = "/apis/defaults.example.com/v1/boats"
 TYPE = {"apiVersion": "defaults.example.com/v1", "kind": "Boat"}

@@ -4,10 +4,11 @@ tries to."""
 from __future__ import annotations
 
 import pytest
-from clusters import Cluster
-from polling import eventually
-from targets import Target
-from teams import RBAC, Object, ensure, named, rule, send
+
+from tests.api.teams import RBAC, Object, ensure, named, rule, send
+from tests.support.clusters import Cluster
+from tests.support.polling import eventually
+from tests.support.targets import Target
 
 NAMESPACE = "escalation"
 ROLES, BINDINGS = f"{RBAC}/namespaces/a/roles", f"{RBAC}/namespaces/a/rolebindings"

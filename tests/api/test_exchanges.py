@@ -3,16 +3,13 @@ responses."""
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import pytest
-from targets import Target
-from transcripts import read
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from player import Player
+from tests.api.player import Player
+from tests.support.targets import Target
+from tests.support.transcripts import read
 
 FILES = sorted((Path(__file__).parent / "exchanges").glob("*.txt"))
 

@@ -10,9 +10,9 @@ from functools import cache
 from pathlib import Path
 from typing import NamedTuple
 
-from clusters import ROOT
-from mutations import KINDS
-from schemas import fields_of, item_of
+from tests.api.mutations import KINDS
+from tests.api.schemas import fields_of, item_of
+from tests.support.clusters import ROOT
 
 WITH_TEST = ("obeyed", "rejected", "warned", "dropped")
 

@@ -6,8 +6,8 @@ from __future__ import annotations
 
 import json
 
-from bench.harness import objects
-from bench.harness.servers import Composed
+from tests.support import objects
+from tests.support.servers import Composed
 
 PODS = "/api/v1/namespaces/bench/pods"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/bench/leases"

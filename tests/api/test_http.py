@@ -10,8 +10,9 @@ import json
 import subprocess
 
 import pytest
-from clusters import eventually
-from targets import Answer, Target
+
+from tests.support.clusters import eventually
+from tests.support.targets import Answer, Target
 
 AGGREGATED = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList"
 

@@ -6,9 +6,10 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from polling import eventually
-from targets import Answer, Target
-from teams import RBAC, ensure, rule
+
+from tests.api.teams import RBAC, ensure, rule
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 AUTHENTICATED = "system:authenticated"
 ACCOUNT = "system:serviceaccount"

@@ -3,17 +3,13 @@ docs/limits.md get a short, clear response."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 from knarr.testing.cluster import Cluster
-from targets import Answer, Target
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from teams import ANONYMOUS, CONTAINER, RBAC, Object, ensure, named, rule, send
+from tests.api.teams import ANONYMOUS, CONTAINER, RBAC, Object, ensure, named, rule, send
+from tests.support.targets import Answer, Target
 
 CORE = "/api/v1/namespaces/default"
 ROLES = f"{RBAC}/namespaces/default/roles"

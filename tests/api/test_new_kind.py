@@ -12,8 +12,8 @@ from typing import Any
 
 import pytest
 
-from bench.harness.http2 import Connection, Request
-from bench.harness.servers import Composed
+from tests.support.http2 import Connection, Request
+from tests.support.servers import Composed
 
 FILE = Path(__file__).with_name("cronjob.py")
 GROUP = "stable.example.com"

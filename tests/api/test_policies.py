@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from polling import eventually
-from targets import Answer, Target
+
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 DOCS = Path(__file__).parents[2] / "docs" / "admission.md"
 GROUP = "/apis/admissionregistration.k8s.io/v1"

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from knarr import Cluster
-from polling import eventually
+
+from tests.support.polling import eventually
 
 
 def test_a_claim_counts_for_the_volume_attributes_class_that_it_has_now() -> None:

@@ -10,9 +10,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.x509.name import _ASN1Type
 from knarr.kits.crypto.certificates import PEM, make_key
-from polling import eventually
-from targets import Target
-from teams import NODE, RBAC, Object, ensure, headers_of, named, rule, send
+
+from tests.api.teams import NODE, RBAC, Object, ensure, headers_of, named, rule, send
+from tests.support.polling import eventually
+from tests.support.targets import Target
 
 CSRS = "/apis/certificates.k8s.io/v1/certificatesigningrequests"
 CLIENT, SERVING = "kubernetes.io/kube-apiserver-client", "kubernetes.io/kubelet-serving"

@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import re
 
-from polling import eventually
-from targets import Target
-from teams import THINGS, ensure, named, send
+from tests.api.teams import THINGS, ensure, named, send
+from tests.support.polling import eventually
+from tests.support.targets import Target
 
 FORGED = 'x"} 1\r\nforged: 1'
 LEVELS = "/apis/flowcontrol.apiserver.k8s.io/v1/prioritylevelconfigurations"

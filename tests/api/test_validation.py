@@ -9,8 +9,9 @@ from contextlib import closing
 
 import pytest
 from knarr.testing.cluster import Cluster
-from mutations import KINDS, Trial, prepare, recorded
-from targets import Target
+
+from tests.api.mutations import KINDS, Trial, prepare, recorded
+from tests.support.targets import Target
 
 #: Cases in which knarr differs, as patterns for `KIND VERB EXAMPLE: PLACE=VALUE`.
 #: docs/differences.md names those that matter to users.

@@ -8,19 +8,16 @@ import base64
 import json
 import os
 import re
-import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
-from targets import Answer, Target
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from polling import eventually
-from webhooks import Webhook, allow, change, deny, serving, slow
+from tests.api.webhooks import Webhook, allow, change, deny, serving, slow
+from tests.support.polling import eventually
+from tests.support.targets import Answer, Target
 
 REVIEWS = Path(__file__).with_name("reviews.json")
 NAMESPACE = "webhooks"

@@ -15,7 +15,7 @@ from collections import defaultdict
 from dataclasses import dataclass, field
 from typing import Any
 
-from polling import eventually
+from tests.support.polling import eventually
 
 
 @dataclass(slots=True)

@@ -19,10 +19,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from clusters import KNARR, run
-from history import Written
-from polling import DEADLINE_SECONDS
-from server import MAPS, Server, Writer
+from tests.chaos.history import Written
+from tests.chaos.server import MAPS, Server, Writer
+from tests.support.clusters import KNARR, run
+from tests.support.polling import DEADLINE_SECONDS
 
 DISK_BYTES = 600 << 20
 

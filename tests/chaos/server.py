@@ -14,9 +14,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from clusters import free_port
-from history import Watched, Written
-from polling import DEADLINE_SECONDS
+from tests.chaos.history import Watched, Written
+from tests.support.clusters import free_port
+from tests.support.polling import DEADLINE_SECONDS
 
 KNARR = Path(sys.executable).with_name("knarr")
 MAPS = "/api/v1/namespaces/default/configmaps"

@@ -9,7 +9,7 @@ import resource
 import socket
 from pathlib import Path
 
-from server import MAPS, Server
+from tests.chaos.server import MAPS, Server
 
 FILES, CROWD = 200, 400
 

@@ -10,7 +10,7 @@ import random
 import re
 from pathlib import Path
 
-from server import MAPS, Server
+from tests.chaos.server import MAPS, Server
 
 FLIPS = 16
 SECTOR_BYTES = 512

@@ -10,11 +10,11 @@ import time
 from pathlib import Path
 
 import pytest
-from etcds import Etcd, etcd
-from masters import FAULTS, Fault, Masters, group
-from test_masters import live
 
-from tests.cluster.hosts import hosts
+from tests.chaos.masters import FAULTS, Fault, Masters, group
+from tests.chaos.test_masters import live
+from tests.support.etcds import Etcd, etcd
+from tests.support.hosts import hosts
 
 
 def one_left(masters: Masters, draw: random.Random) -> str:

@@ -10,9 +10,10 @@ import time
 from pathlib import Path
 
 import pytest
-from history import Watched, Written, catch_up
-from polling import DEADLINE_SECONDS
-from server import MAPS, Server, Watcher, Writer
+
+from tests.chaos.history import Watched, Written, catch_up
+from tests.chaos.server import MAPS, Server, Watcher, Writer
+from tests.support.polling import DEADLINE_SECONDS
 
 WRITERS, WATCHERS = 6, 2
 # seconds of load between a start and the next kill

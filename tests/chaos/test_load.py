@@ -6,9 +6,8 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from clusters import KNARR, cluster, run
-
 from bench.scenarios import FAILOVER
+from tests.support.clusters import KNARR, cluster, run
 
 
 def test_failover_shows_the_gap(tmp_path: Path) -> None:

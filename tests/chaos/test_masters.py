@@ -16,12 +16,12 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
-from history import Watched, catch_up
-from masters import FAULTS, CarefulWriter, Fault, Masters, group
-from polling import DEADLINE_SECONDS
-from server import MAPS, Watcher
 
-from tests.cluster.hosts import hosts
+from tests.chaos.history import Watched, catch_up
+from tests.chaos.masters import FAULTS, CarefulWriter, Fault, Masters, group
+from tests.chaos.server import MAPS, Watcher
+from tests.support.hosts import hosts
+from tests.support.polling import DEADLINE_SECONDS
 
 WRITERS, WATCHERS = 4, 3
 ROUND = 25  # faults between two comparisons of the whole history

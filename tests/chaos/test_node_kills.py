@@ -13,11 +13,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from clusters import Cluster
-from polling import DEADLINE_SECONDS, eventually
-
-from bench.harness import objects
-from bench.harness.http2 import Connection
+from tests.support import objects
+from tests.support.clusters import Cluster
+from tests.support.http2 import Connection
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 DEPLOYMENT = """

@@ -15,7 +15,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from polling import eventually
+
+from tests.support.polling import eventually
 
 ROOT = Path(__file__).parents[2]
 # Like the program in the document, but it takes commands from standard input and answers each line.

@@ -9,7 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import Cluster, cluster, eventually
+
+from tests.support.clusters import Cluster, cluster, eventually
 
 ROLES = ("server", "controllers", "agent")
 POD = """

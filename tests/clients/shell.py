@@ -12,8 +12,8 @@ import re
 import shutil
 import subprocess
 
-from clusters import COMMAND_SECONDS, KUBECTL
-from targets import Target
+from tests.support.clusters import COMMAND_SECONDS, KUBECTL
+from tests.support.targets import Target
 
 EVENTUALLY = """#!/bin/sh
 # repeats a command until it succeeds, and shows only its last output

@@ -5,16 +5,13 @@ test_own_kubectl.py plays them."""
 
 from __future__ import annotations
 
-import sys
 from pathlib import Path
 
 import pytest
-from targets import Target
-from transcripts import REWRITE, read
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from shell import Shell, awaits_controllers
+from tests.clients.shell import Shell, awaits_controllers
+from tests.support.targets import Target
+from tests.support.transcripts import REWRITE, read
 
 FILES = sorted((Path(__file__).parent / "transcripts").glob("**/*.txt" if REWRITE else "*.txt"))
 

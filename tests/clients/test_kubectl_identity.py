@@ -6,13 +6,14 @@ import base64
 import json
 from pathlib import Path
 
-from clusters import KUBECTL, eventually, run
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import NameOID
 from knarr.kits.crypto.certificates import make_key, pem_of_key
-from targets import Target
+
+from tests.support.clusters import KUBECTL, eventually, run
+from tests.support.targets import Target
 
 WHO = ("auth", "whoami", "-o", "jsonpath={.status.userInfo.username}")
 

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from clusters import eventually
-from targets import Target
+
+from tests.support.clusters import eventually
+from tests.support.targets import Target
 
 NAMESPACE = "kubectl-jobs"
 

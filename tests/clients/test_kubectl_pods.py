@@ -20,8 +20,9 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, KUBECTL, Cluster, eventually
-from polling import DEADLINE_SECONDS
+
+from tests.support.clusters import KNARR, KUBECTL, Cluster, eventually
+from tests.support.polling import DEADLINE_SECONDS
 
 IMAGE = "knarr.dev/busybox:1"
 NAMESPACE = "kubectl-pods"

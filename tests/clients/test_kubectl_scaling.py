@@ -6,8 +6,9 @@ import json
 from collections.abc import Iterator
 
 import pytest
-from clusters import eventually
-from targets import Target
+
+from tests.support.clusters import eventually
+from tests.support.targets import Target
 
 NAMESPACE = "kubectl-scaling"
 

@@ -9,8 +9,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from clusters import KUBECTL, Done, eventually, run
 from knarr import Cluster
+
+from tests.support.clusters import KUBECTL, Done, eventually, run
 
 LABELS = {"app": "db"}
 

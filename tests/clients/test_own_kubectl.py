@@ -7,12 +7,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from targets import Target
-from transcripts import read
 
-sys.path.insert(0, str(Path(__file__).parent))
-
-from shell import Shell, awaits_controllers
+from tests.clients.shell import Shell, awaits_controllers
+from tests.support.targets import Target
+from tests.support.transcripts import read
 
 FILES = sorted((Path(__file__).parent / "transcripts").rglob("*.txt"))
 KNARR = Path(sys.executable).with_name("knarr")

@@ -9,12 +9,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import Cluster
 from knarr import Client
 from knarr.client import BadRequest
 from knarr.client.errors import InputError
 from knarr.sdk.streams import STDERR, STDOUT
 from knarr.sdk.sync import SyncClient
+
+from tests.support.clusters import Cluster
 
 SERVE = """
 mkdir -p /www; echo page > /www/index.html; echo up; echo oh >&2

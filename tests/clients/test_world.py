@@ -14,9 +14,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import KUBECTL, ROOT, eventually, run
 from knarr import Cluster
 from knarr.codec import yaml_load_all
+
+from tests.support.clusters import KUBECTL, ROOT, eventually, run
 
 WORLD = Path(os.environ.get("WORLD", ROOT.parent / "shared" / "world"))
 ALONE = 7  # so many projects, the first ones, need no custom resources

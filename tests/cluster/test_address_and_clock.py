@@ -10,11 +10,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Done, eventually, run
 from knarr.cluster.pki import host_certificates
 from knarr.network.linux.links import LINK
 
-from .hosts import hosts, ip
+from tests.support.clusters import KNARR, Done, eventually, run
+from tests.support.hosts import hosts, ip
 
 YEAR_SECONDS = 365 * 86400
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
@@ -53,7 +53,7 @@ def shift_clock(folder: Path, seconds: int) -> None:
 
 @pytest.fixture
 def two(tmp_path: Path) -> Iterator[list[Host]]:
-    source = Path(__file__).parents[1] / "drill" / "clock.c"
+    source = Path(__file__).parents[1] / "chaos" / "drill" / "clock.c"
     assert run("cc", "-shared", "-fPIC", "-o", tmp_path / "clock.so", source, "-ldl").code == 0
     (tmp_path / "shift").write_bytes(bytes(8))
     with hosts(2) as places:

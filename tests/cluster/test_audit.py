@@ -9,9 +9,10 @@ import re
 from contextlib import ExitStack
 
 import pytest
-from audit_receiver import receiving
-from clusters import KNARR, ROOT, Cluster, cluster, eventually, free_port, run
-from etcds import etcd
+
+from tests.support.audit_receiver import receiving
+from tests.support.clusters import KNARR, ROOT, Cluster, cluster, eventually, free_port, run
+from tests.support.etcds import etcd
 
 BLOCKS = re.findall(r"```(?:yaml|sh)\n(.*?)```", (ROOT / "docs" / "audit.md").read_text(), re.DOTALL)
 

@@ -11,11 +11,12 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-import manual
 import pytest
-from clusters import Cluster, cluster, eventually, free_port
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import load
+
+from tests.support import doc_examples as manual
+from tests.support.clusters import Cluster, cluster, eventually, free_port
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 SECRET = "/api/v1/namespaces/default/secrets"

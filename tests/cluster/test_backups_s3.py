@@ -11,9 +11,7 @@ import socket
 from collections.abc import Iterator
 from pathlib import Path
 
-import manual
 import pytest
-from clusters import KNARR, Cluster, eventually, free_port, run
 from knarr import _core
 from knarr.cluster.backup import backup_locations, backup_s3, backup_state, backups, snapshot_file, snapshots
 from knarr.cluster.config import Config, load, settle, write_private
@@ -22,8 +20,10 @@ from knarr.cluster.settings.backup_s3_settings import parse
 from knarr.cluster.settings.declarations import flag_of
 from knarr.cluster.status import backup_status
 
-from tests.backups import kills
-from tests.backups.s3_server import ADDRESS, BUCKET, KEY_ID, SECRET, S3Server, credentials, s3_server
+from tests.support import doc_examples as manual
+from tests.support.clusters import KNARR, Cluster, eventually, free_port, run
+from tests.support.s3_server import ADDRESS, BUCKET, KEY_ID, SECRET, S3Server, credentials, s3_server
+from tests.unit.cluster import kills
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 pytestmark = pytest.mark.skipif(not shutil.which("micromamba"), reason="SeaweedFS is installed with micromamba")

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Cluster, eventually, free_port, run
 from knarr.cluster.config import load
+
+from tests.support.clusters import KNARR, Cluster, eventually, free_port, run
 
 ROLE = "node-role.kubernetes.io/control-plane"
 

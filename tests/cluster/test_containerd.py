@@ -24,9 +24,9 @@ from knarr.containerd import ArchiveError, Client, Container, Error, NotFound
 from knarr.containerd.api import task_events_pb2
 from knarr.containerd.archive import processors
 from knarr.kits.oci import Archive, add_file
-from polling import until
 
-from .agent.node import ROOT, config_for, images, own_containerd
+from tests.cluster.agent.node import ROOT, config_for, images, own_containerd
+from tests.support.polling import until
 
 BUSYBOX = "knarr.dev/busybox:1"
 

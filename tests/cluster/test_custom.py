@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import KNARR, Cluster, cluster, eventually, run
-from etcds import etcd
+
+from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
+from tests.support.etcds import etcd
 
 
 def definition(plural: str = "boats", kind: str = "Boat") -> str:

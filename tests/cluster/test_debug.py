@@ -4,9 +4,9 @@
 from __future__ import annotations
 
 import pytest
-from polling import eventually
 
-from tests.cluster.hosts import HostCluster
+from tests.support.hosts import HostCluster
+from tests.support.polling import eventually
 
 PAGE = """
 apiVersion: v1

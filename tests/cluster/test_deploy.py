@@ -9,7 +9,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from clusters import ROOT, Done, run
+
+from tests.support.clusters import ROOT, Done, run
 
 TOOLS = (
     "sh",

@@ -16,9 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import KNARR, Cluster, Done, cluster, eventually, free_port, run
-from etcds import Etcd, certificates, etcd
-from polling import DEADLINE_SECONDS
+
+from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, free_port, run
+from tests.support.etcds import Etcd, certificates, etcd
+from tests.support.polling import DEADLINE_SECONDS
 
 
 @pytest.fixture(scope="module")

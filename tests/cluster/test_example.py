@@ -7,9 +7,8 @@ import re
 import sys
 from pathlib import Path
 
-from clusters import ROOT, Done, run
-
-from tests.cluster.hosts import HostCluster
+from tests.support.clusters import ROOT, Done, run
+from tests.support.hosts import HostCluster
 
 FILE = ROOT / "deploy" / "examples" / "hello" / "hello.yaml"
 TEXT = "Hello from knarr"

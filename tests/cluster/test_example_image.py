@@ -9,7 +9,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from clusters import ROOT
+
+from tests.support.clusters import ROOT
 
 
 @pytest.mark.parametrize("linkage", ["-static", "-pie"])

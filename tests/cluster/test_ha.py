@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from clusters import ROOT, run
+from tests.support.clusters import ROOT, run
 
 
 def test_five_hosts_serve_a_page_and_a_master_is_killed(tmp_path: Path) -> None:

@@ -11,13 +11,13 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, ROOT, Done, eventually, run
 from knarr.agent.images.sync import LIST, NAMESPACE, Entry
 from knarr.agent.images.sync_status import transfers_of
 from knarr.kits.oci import Archive, add_file
 
-from .agent.dockerd import shared
-from .hosts import HostCluster
+from tests.cluster.agent.dockerd import shared
+from tests.support.clusters import KNARR, ROOT, Done, eventually, run
+from tests.support.hosts import HostCluster
 
 
 @pytest.fixture(params=["real", "real_docker"])

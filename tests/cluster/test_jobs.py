@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from tests.cluster.hosts import HostCluster
+from tests.support.hosts import HostCluster
 
 SCRIPT = 'test $JOB_COMPLETION_INDEX != 1 || exit 42; echo "index $JOB_COMPLETION_INDEX on $(hostname)"'
 

@@ -14,10 +14,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import KNARR, Cluster, Done, cluster, eventually, run
 from knarr.cluster.hosts.join_request import told
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import key_hash, make_key, request
+
+from tests.support.clusters import KNARR, Cluster, Done, cluster, eventually, run
 
 ADDRESS = "127.77.0.61"
 
@@ -110,7 +111,7 @@ def test_init_prints_what_joins_a_host(tmp_path: Path, folder: Path) -> None:
 
 
 def master_port() -> int:
-    from clusters import free_port
+    from tests.support.clusters import free_port
 
     return free_port("127.0.0.1")
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from clusters import KNARR, Done, eventually, logs, run
 from knarr.agent.daemons.containerd import import_images
 
-from .hosts import HostCluster, Traces, hosts
+from tests.support.clusters import KNARR, Done, eventually, logs, run
+from tests.support.hosts import HostCluster, Traces, hosts
 
 POD = """
 apiVersion: v1

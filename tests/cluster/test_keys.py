@@ -1,5 +1,6 @@
 """Goal: the commands of docs/keys.md replace both keys and remove a host, and what they end is rejected. Method: a
-hollow master and a node; the tests run in order. `sh tests/keys.sh` has several masters, faults and real containers."""
+hollow master and a node; the tests run in order. `sh tests/manual.sh keys` has several masters, faults and real
+containers."""
 
 from __future__ import annotations
 
@@ -10,9 +11,10 @@ import shlex
 from collections.abc import Iterator
 
 import pytest
-from clusters import ROOT, Cluster, cluster, eventually
-from key_rotation import NODE_PORT, Caller, await_end, join, knarr, stage, succeeds, token_of
 from knarr.kits.crypto.pem import blocks, key_id, key_id_of_token
+
+from tests.support.clusters import ROOT, Cluster, cluster, eventually
+from tests.support.key_rotation import NODE_PORT, Caller, await_end, join, knarr, stage, succeeds, token_of
 
 ROTATE, RETIRE, REMOVE = re.findall(r"^```sh\n(.*?)^```", (ROOT / "docs/keys.md").read_text(), re.M | re.S)
 OBJECTS = """

@@ -14,9 +14,10 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from clusters import AS_NOBODY, KNARR, Cluster, cluster, eventually, free_port, run
 from knarr.kits.system.process import Process
-from polling import DEADLINE_SECONDS
+
+from tests.support.clusters import AS_NOBODY, KNARR, Cluster, cluster, eventually, free_port, run
+from tests.support.polling import DEADLINE_SECONDS
 
 ADDRESS = "127.77.0.41"
 VERBS = (

@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from clusters import Done, eventually, logs, run
 from knarr.cluster.process import Process
 
-from .hosts import HostCluster, hosts
-from .test_lifecycle_hosts import PODS
+from tests.cluster.test_lifecycle_hosts import PODS
+from tests.support.clusters import Done, eventually, logs, run
+from tests.support.hosts import HostCluster, hosts
 
 SCRIPT = Path(__file__).with_name("existing_containerd.py")
 

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Cluster, eventually, logs, run
 from knarr.cluster.process import Process
 
-from .hosts import HostCluster, Traces, hosts
+from tests.support.clusters import KNARR, Cluster, eventually, logs, run
+from tests.support.hosts import HostCluster, Traces, hosts
 
 PODS = """
 apiVersion: apps/v1

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import Cluster, cluster, run
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.x509.oid import NameOID
@@ -20,6 +19,8 @@ from knarr.cluster.pki import host_certificates
 from knarr.cluster.pki.prepare import certificates_current, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto import certificates
+
+from tests.support.clusters import Cluster, cluster, run
 
 ADDRESS = "127.77.0.43"
 
@@ -76,7 +77,7 @@ def test_another_name_makes_another_leaf_of_the_same_authority(made: Cluster) ->
 
 
 def start(made: Cluster) -> tuple[str | Path, ...]:
-    from clusters import KNARR
+    from tests.support.clusters import KNARR
 
     return (KNARR, "up", "--detach", "--data-dir", made.data_dir)
 

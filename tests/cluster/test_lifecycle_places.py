@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Cluster, Done, eventually, logs, run
 from knarr.cluster.process import Process
-from polling import DEADLINE_SECONDS
 
-from .hosts import HostCluster, Traces, hosts, processes_of
-from .test_lifecycle_hosts import ROLES, start
-from .test_lifecycle_refusals import refused
+from tests.cluster.test_lifecycle_hosts import ROLES, start
+from tests.cluster.test_lifecycle_refusals import refused
+from tests.support.clusters import KNARR, Cluster, Done, eventually, logs, run
+from tests.support.hosts import HostCluster, Traces, hosts, processes_of
+from tests.support.polling import DEADLINE_SECONDS
 
 HAS, LEFT = "the node of the cluster in", "pods of the deleted cluster in"
 

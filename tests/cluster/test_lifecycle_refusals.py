@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import AS_NOBODY, KNARR, Cluster, Done, cluster, eventually, free_port, run
+
+from tests.support.clusters import AS_NOBODY, KNARR, Cluster, Done, cluster, eventually, free_port, run
 
 ADDRESS = "127.77.0.42"
 PORT = free_port("127.0.0.1")

@@ -13,10 +13,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from clusters import KNARR, ROOT, eventually, logs, run
 
-from .hosts import HostCluster, hosts
-from .nodes import joined
+from tests.support.clusters import KNARR, ROOT, eventually, logs, run
+from tests.support.hosts import HostCluster, hosts
+from tests.support.nodes import joined
 
 NODES = ("a", "b", "c")
 # A container prints what is appended to /tmp/log, so that the test decides the order of lines.

@@ -1,5 +1,6 @@
 """Goal: OIDC tokens and the defaults of admission are decided as in Kubernetes, keys can rotate, and a failing provider
-affects nobody else. Method: hollow clusters with the cases of tests/login, and with the examples of the manual."""
+affects nobody else. Method: hollow clusters with the cases of tests/support/login, and with the examples of the
+manual."""
 
 from __future__ import annotations
 
@@ -9,13 +10,13 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import manual
 import pytest
-from clusters import KNARR, Cluster, cluster, eventually, free_port, run
 
-from tests.login import admission_cases, cases
-from tests.login.cases import PLAIN, review, whoami
-from tests.login.provider import Provider, new_key, provider
+from tests.support import doc_examples as manual
+from tests.support.clusters import KNARR, Cluster, cluster, eventually, free_port, run
+from tests.support.login import admission_cases, cases
+from tests.support.login.cases import PLAIN, review, whoami
+from tests.support.login.provider import Provider, new_key, provider
 
 
 @pytest.fixture(scope="module")

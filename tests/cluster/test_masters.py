@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Cluster, Done, eventually, free_port, run
 from knarr.cluster.hosts.join_request import told
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import make_key, request
-from polling import DEADLINE_SECONDS
 
-from .test_custom import boat, definition
+from tests.cluster.test_custom import boat, definition
+from tests.support.clusters import KNARR, Cluster, Done, eventually, free_port, run
+from tests.support.polling import DEADLINE_SECONDS
 
 NET = f"127.{100 + os.getpid() % 100}.0"  # two parallel runs do not interfere
 

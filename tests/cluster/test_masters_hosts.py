@@ -8,9 +8,8 @@ import os
 import signal
 from pathlib import Path
 
-from clusters import KNARR, Done, eventually, run
-
-from .hosts import HostCluster, hosts, ip
+from tests.support.clusters import KNARR, Done, eventually, run
+from tests.support.hosts import HostCluster, hosts, ip
 
 
 def join(master: HostCluster, host: HostCluster, *flags: str) -> Done:

@@ -9,10 +9,9 @@ import os
 import signal
 from pathlib import Path
 
-from clusters import eventually
-
-from .hosts import HostCluster, hosts
-from .test_masters_hosts import join
+from tests.cluster.test_masters_hosts import join
+from tests.support.clusters import eventually
+from tests.support.hosts import HostCluster, hosts
 
 
 def masters(by: HostCluster) -> list[str]:

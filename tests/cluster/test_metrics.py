@@ -1,5 +1,5 @@
 """Goal: the series of a master and its node follow what the cluster does. Method: one hollow cluster, whose endpoints
-are read as Prometheus reads them. tests/monitoring.sh uses the real Prometheus."""
+are read as Prometheus reads them. `tests/manual.sh monitoring` uses the real Prometheus."""
 
 from __future__ import annotations
 
@@ -9,11 +9,12 @@ import time
 from pathlib import Path
 
 import pytest
-from clusters import Cluster, eventually
 from cryptography import x509
 from knarr.cluster.roles.metrics import read_controllers
 from knarr.kits.system.paths import short_socket_path
-from scrapes import Scrape
+
+from tests.support.clusters import Cluster, eventually
+from tests.support.scrapes import Scrape
 
 NODE = "/api/v1/nodes/node-1/proxy"
 PODS = "/api/v1/namespaces/default/pods"

@@ -6,13 +6,13 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from clusters import eventually, logs
 from knarr.containerd import full_name
 from knarr.kits.oci import Archive, add_file
 
-from .agent.dockerd import shared
-from .hosts import HostCluster, hosts
-from .test_join_hosts import POD, join
+from tests.cluster.agent.dockerd import shared
+from tests.cluster.test_join_hosts import POD, join
+from tests.support.clusters import eventually, logs
+from tests.support.hosts import HostCluster, hosts
 
 
 def tagged_archive(directory: Path, *names: str) -> Path:

@@ -31,7 +31,7 @@ from knarr.network.service_proxy.proxy import Proxy
 from knarr.network.services import SERVICE_NAME
 from knarr.network.watches import Watch
 
-from .hosts import ip
+from tests.support.hosts import ip
 
 PODS = "10.244.0.0/16"
 SYNTAX = "1.1.1.1 }\nflush ruleset\n#"

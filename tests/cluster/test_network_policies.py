@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from clusters import eventually, run
 
-from tests.cluster.hosts import HostCluster
+from tests.support.clusters import eventually, run
+from tests.support.hosts import HostCluster
 
 CLIENTS = {"friend": "inside", "stranger": "inside", "guest": "outside"}
 SERVE = "mkdir -p /w; cd /w; echo hello > index.html; httpd -p 9090; exec httpd -f -p 8080"

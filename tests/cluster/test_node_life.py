@@ -16,10 +16,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import KNARR, Cluster, cluster, eventually, run
 from knarr.agent.node.status import STATUS_PERIOD_SECONDS
 
-from .nodes import joined
+from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
+from tests.support.nodes import joined
 
 ADDRESSES = ("127.78.0.61", "127.78.0.62")
 GRACE_SECONDS = 20  # twice the period of a Lease

@@ -11,9 +11,9 @@ import urllib.request
 from collections.abc import Iterator
 
 import pytest
-from clusters import KUBECTL, eventually, run
 
-from tests.cluster.hosts import HostCluster
+from tests.support.clusters import KUBECTL, eventually, run
+from tests.support.hosts import HostCluster
 
 WHO = """
 apiVersion: v1

@@ -1,6 +1,6 @@
 """Goal: this version opens what earlier releases have stored, finds every object unchanged, and goes on from there.
-Method: data directories, a snapshot file and an etcd prefix that real builds wrote (tests/old_stores/write.py) are
-compared with the lists that those builds returned."""
+Method: data directories, a snapshot file and an etcd prefix that real builds wrote
+(tests/compatibility/old_stores/write.py) are compared with the lists that those builds returned."""
 
 from __future__ import annotations
 
@@ -11,19 +11,20 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-import raft_port
-from clusters import KNARR, ROOT, Cluster, eventually, free_port, run
-from etcds import Etcd, etcd
 from knarr.cluster.config import load
 from knarr.cluster.pki import host_certificates
-from old_stores.dump import ADDRESS, WAIT_SECONDS, call_etcd, get, serving
+
+from tests.compatibility.old_stores.dump import ADDRESS, WAIT_SECONDS, call_etcd, get, serving
+from tests.support import raft_port
+from tests.support.clusters import KNARR, ROOT, Cluster, eventually, free_port, run
+from tests.support.etcds import Etcd, etcd
 
 PUTS_MAX = 128  # in one transaction of etcd
 KINDS_MIN = 17  # of 7eed594; shows that the comparison is not empty
 
 
 def unpack(commit: str, directory: Path, prefix: str) -> None:
-    with tarfile.open(ROOT / f"tests/old_stores/{commit}.tar.xz") as archive:
+    with tarfile.open(ROOT / f"tests/compatibility/old_stores/{commit}.tar.xz") as archive:
         for member in archive:
             if member.name.startswith(prefix):
                 path = directory / member.name

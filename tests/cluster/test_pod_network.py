@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from clusters import eventually, logs, run
 
-from .hosts import HostCluster, hosts, ip
-from .nodes import joined
+from tests.support.clusters import eventually, logs, run
+from tests.support.hosts import HostCluster, hosts, ip
+from tests.support.nodes import joined
 
 PORT = 6443
 NODES = ("near", "next", "far")

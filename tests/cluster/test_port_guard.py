@@ -14,7 +14,7 @@ from knarr.network.attachments import Attachment
 from knarr.network.nft import Nft
 from knarr.network.policy.port_guard import PortGuardTable, port_elements
 
-from .hosts import ip
+from tests.support.hosts import ip
 
 OWN_MAC, PEER_MAC, OTHER_MAC = (f"02:00:00:00:00:0{n}" for n in (1, 2, 3))
 OWN, PEER, OTHER = (f"10.244.0.{n}" for n in (2, 3, 4))

@@ -8,12 +8,13 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import raft_port
-from clusters import KNARR, Cluster, cluster, eventually, run
 from knarr.cluster.config import load
 from knarr.cluster.hosts.join_request import told
 from knarr.cluster.pki import host_certificates, raft_ca
 from knarr.cluster.refusal import Refusal
+
+from tests.support import raft_port
+from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
 
 ADDRESS, OTHER = "127.77.0.91", "127.77.0.92"
 

@@ -15,9 +15,9 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, ROOT, Cluster, Done, eventually, free_port, run
 
-from .test_masters import voters
+from tests.cluster.test_masters import voters
+from tests.support.clusters import KNARR, ROOT, Cluster, Done, eventually, free_port, run
 
 NET = f"127.{100 + os.getpid() % 100}.40"
 PAGE = (ROOT / "docs" / "recovery.md").read_text()

@@ -26,7 +26,8 @@ from knarr.network.nft import Nft, ServiceTable
 from knarr.network.pod_routes import masquerade
 from knarr.network.policy.port_guard import PortGuardTable, port_elements
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice
-from polling import eventually
+
+from tests.support.polling import eventually
 
 CLONE_NEWNET = 0x40000000
 NODE, PODS, OUTSIDE = "kt-node", ("kt-pod1", "kt-pod2"), "kt-out"

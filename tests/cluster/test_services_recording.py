@@ -1,9 +1,9 @@
 """Goal: connections to Services go where kube-proxy sends them, and DNS responds as CoreDNS does. Method:
-`sh tests/services.sh --record` has run both. The node's network gets the written cases and some generated ones in the
-same namespaces, and may differ only as tests/services/kept.py says."""
+`sh tests/manual.sh services --record` has run both. The node's network gets the written cases and some generated ones
+in the same namespaces, and may differ only as tests/peers/services/kept.py says."""
 
-from tests.services.cases import GENERATED, all_cases
-from tests.services.run import differences, recorded, run_side
+from tests.peers.services.cases import GENERATED, all_cases
+from tests.peers.services.run import differences, recorded, run_side
 
 
 def test_services_and_dns_behave_as_with_kube_proxy_and_coredns(tmp_path):

@@ -3,10 +3,9 @@ Method: three masters and a node, all hollow, on separate loopback addresses."""
 
 from __future__ import annotations
 
-from clusters import KNARR, Done, eventually, run
-
-from .test_masters import Group, voters
-from .test_masters import group as group
+from tests.cluster.test_masters import Group, voters
+from tests.cluster.test_masters import group as group
+from tests.support.clusters import KNARR, Done, eventually, run
 
 
 def test_status_names_the_cause_on_every_host(group: Group) -> None:

@@ -5,9 +5,8 @@ from __future__ import annotations
 
 import json
 
-from polling import eventually
-
-from tests.cluster.hosts import HostCluster
+from tests.support.hosts import HostCluster
+from tests.support.polling import eventually
 
 CLAIM = """
 apiVersion: v1

@@ -6,10 +6,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import etcds
-from clusters import KNARR, Cluster, cluster, eventually, run
-
-from .test_masters import Group, group, voters
+from tests.cluster.test_masters import Group, group, voters
+from tests.support import etcds
+from tests.support.clusters import KNARR, Cluster, cluster, eventually, run
 
 __all__ = ["group"]
 MIB = 1 << 20

@@ -1,5 +1,5 @@
 """Goal: `up --detach` and `down` control the unit, and only a shutdown stops pods. Method: a hollow cluster with its
-own /run, processes and network, where a script stands in for systemctl. tests/vm.sh has the real systemd."""
+own /run, processes and network, where a script stands in for systemctl. `tests/manual.sh vm` has the real systemd."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from clusters import KNARR, Done, run
+
+from tests.support.clusters import KNARR, Done, run
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="namespaces need root")
 

@@ -7,7 +7,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PASSES = "tests/conformance/passes.txt"
+PASSES = "tests/peers/conformance/passes.txt"
 
 
 def test_the_list_names_each_test_once_and_in_order() -> None:
@@ -17,7 +17,7 @@ def test_the_list_names_each_test_once_and_in_order() -> None:
 
 
 def test_the_list_of_other_tests_names_each_once_and_in_order() -> None:
-    names = (ROOT / "tests/conformance/beyond.txt").read_text().splitlines()
+    names = (ROOT / "tests/peers/conformance/beyond.txt").read_text().splitlines()
     assert names == sorted(set(names))
     assert [name for name in names if not name.startswith("[sig-") or "[Conformance]" in name] == []
 

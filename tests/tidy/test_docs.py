@@ -124,5 +124,5 @@ def test_the_architecture_names_every_package() -> None:
 
 def test_scripts_parse() -> None:
     """A syntax error in a script would appear only when the script runs."""
-    for script in [*(ROOT / "deploy").glob("*.sh"), *(ROOT / "tests").glob("*.sh")]:
+    for script in [*(ROOT / "deploy").glob("*.sh"), *(ROOT / "tests").rglob("*.sh")]:
         assert subprocess.run(["sh", "-n", script], check=False).returncode == 0, script

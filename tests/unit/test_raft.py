@@ -6,8 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from clusters import free_port
 from knarr.raft import Member
+
+from tests.support.clusters import free_port
 
 
 @pytest.fixture

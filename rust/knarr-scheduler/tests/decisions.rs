@@ -1,5 +1,5 @@
 //! Goal: knarr's scheduler decides like kube-scheduler. Method: an unmodified kube-scheduler 1.34 has decided random
-//! cases (`tests/oracle/scheduler.py`); the feasible nodes and all of their scores must be the same here, and the
+//! cases (`tests/peers/oracle/scheduler.py`); the feasible nodes and all of their scores must be the same here, and the
 //! message where no node fits.
 
 use std::collections::BTreeMap;

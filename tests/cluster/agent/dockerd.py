@@ -18,7 +18,8 @@ from pathlib import Path
 
 from knarr.agent.host.cgroups import Cgroups
 from knarr.agent.host.mounts import unmount_below
-from polling import eventually
+
+from tests.support.polling import eventually
 
 CGROUP = f"/knarr-dockerd-{os.getpid()}"
 """For containers that name no parent of their own."""

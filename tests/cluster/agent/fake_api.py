@@ -13,7 +13,8 @@ from collections.abc import Callable
 from typing import Any
 
 from aiohttp import web
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 KINDS = {
     "pods": "Pod",

@@ -24,10 +24,10 @@ from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Runtime
 from knarr.agent.runtime.cri import CriRuntime
 from knarr.client import Connection
-from polling import DEADLINE_SECONDS, until
 
-from .dockerd import shared
-from .fake_api import FakeApi
+from tests.cluster.agent.dockerd import shared
+from tests.cluster.agent.fake_api import FakeApi
+from tests.support.polling import DEADLINE_SECONDS, until
 
 ROOT = Path(__file__).resolve().parents[3]
 NODE = "node-1"

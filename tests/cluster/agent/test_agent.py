@@ -20,9 +20,9 @@ from knarr.agent.host import mounts
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Sandbox
 from knarr.agent.server.handlers import Upgrade, Whole
-from polling import until
 
-from .node import CIDR, NODE, TestNode
+from tests.cluster.agent.node import CIDR, NODE, TestNode
+from tests.support.polling import until
 
 SLEEP = {"command": ["sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.05; done"]}
 

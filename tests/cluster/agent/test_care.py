@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from knarr.agent.server.handlers import Whole
 
-from .node import TestNode
+from tests.cluster.agent.node import TestNode
 
 LOOP = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
 

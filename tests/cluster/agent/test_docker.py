@@ -12,9 +12,9 @@ from knarr.agent.errors import AgentError
 from knarr.agent.runtime import SandboxSpec
 from knarr.agent.runtime.docker.engine import Engine
 
-from .dockerd import Dockerd, shared
-from .node import TestNode, own_docker
-from .test_agent import SLEEP
+from tests.cluster.agent.dockerd import Dockerd, shared
+from tests.cluster.agent.node import TestNode, own_docker
+from tests.cluster.agent.test_agent import SLEEP
 
 STRANGER = {"Image": "knarr.dev/busybox:1", "Cmd": ["sleep", "1000"], "HostConfig": {"NetworkMode": "none"}}
 

@@ -11,9 +11,9 @@ from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.server.handlers import Chunks
 from knarr.logs.settings import LogSettings
-from polling import until
 
-from .node import NODE, TestNode, config_for, own_containerd
+from tests.cluster.agent.node import NODE, TestNode, config_for, own_containerd
+from tests.support.polling import until
 
 
 @pytest.fixture(params=["cri", "docker", "existing-cri"])

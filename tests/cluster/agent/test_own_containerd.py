@@ -13,7 +13,7 @@ from knarr.agent.daemons.cri_wait import wait_for_cri
 from knarr.agent.runtime import SandboxSpec
 from knarr.agent.runtime.cri import CriRuntime
 
-from .node import config_for, own_containerd
+from tests.cluster.agent.node import config_for, own_containerd
 
 
 async def restart(data_dir: Path) -> str:

@@ -23,7 +23,7 @@ from knarr.agent.runtime import SandboxSpec
 from knarr.cluster.pki.host_certificates import ensure_authority
 from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 
-from .node import TestNode, images, own_containerd
+from tests.cluster.agent.node import TestNode, images, own_containerd
 
 LOGIN = "reader:secret"
 

@@ -10,7 +10,7 @@ from knarr.agent.config import instance_id
 from knarr.agent.host import mounts
 from knarr.agent.host.cgroups import Cgroups
 
-from .node import TestNode
+from tests.cluster.agent.node import TestNode
 
 SCRIPT = "trap 'echo term >>/d/log; exit 0' TERM; cat /s/k >>/d/log; touch /up; while :; do sleep 0.05; done"
 CONTAINER = {

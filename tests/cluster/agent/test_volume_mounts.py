@@ -13,9 +13,9 @@ from knarr.agent.host import mounts
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.volumes import subpath, teardown
 from knarr.kits import tree
-from polling import until
 
-from .node import TestNode
+from tests.cluster.agent.node import TestNode
+from tests.support.polling import until
 
 SHOW = "id -g; for f in /conf/k /conf/secret/k /conf/file; do cat $f; echo x >> $f; done; stat -f -c %T /conf/tmp"
 

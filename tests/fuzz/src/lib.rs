@@ -1,4 +1,4 @@
-//! Fuzz targets for the parsers that knarr wrote; `sh tests/fuzz.sh` runs them.
+//! Fuzz targets for the parsers that knarr wrote; `sh tests/manual.sh fuzz` runs them.
 //!
 //! Each module is one target. Its `run` panics if an input violates a property, and its `seeds` makes the first inputs
 //! from the project's test data. The programs in `fuzz_targets` only pass these two functions to libFuzzer.

@@ -17,7 +17,8 @@ import pytest
 from knarr._core import PAUSE
 from knarr.agent import AgentConfig
 from knarr.agent.daemons.containerd import Containerd, pause_archive
-from polling import DEADLINE_SECONDS, eventually
+
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 
 def script(path: Path, text: str) -> Path:

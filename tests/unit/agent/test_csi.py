@@ -1,5 +1,6 @@
 """Goal: a node tells CSI drivers what kubelet tells them, and undoes every step that may have happened. Method: a real
-API server with the volume controllers, and a gRPC server that records requests. tests/csi.sh has real drivers."""
+API server with the volume controllers, and a gRPC server that records requests. `tests/manual.sh csi` has real
+drivers."""
 
 from __future__ import annotations
 
@@ -40,7 +41,8 @@ from knarr.client.resources import (
 )
 from knarr.kits.tasks import TaskSet
 from knarr.kits.text.csi_names import attachment_name
-from polling import DEADLINE_SECONDS, until
+
+from tests.support.polling import DEADLINE_SECONDS, until
 
 NUMBERS = itertools.count()
 STAGE, PUBLISH, UNPUBLISH, UNSTAGE = (f"Node{step}Volume" for step in ("Stage", "Publish", "Unpublish", "Unstage"))

@@ -8,9 +8,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.volumes import Context, Token
+from knarr.client.resources import PERSISTENT_VOLUMES
 
-from . import test_csi
-from .test_csi import PUBLISH, SECRETS, TOKEN, VOLUMES, Node
+from tests.unit.agent import test_csi
+from tests.unit.agent.test_csi import PUBLISH, SECRETS, TOKEN, Node
 
 cluster, node = test_csi.cluster, test_csi.node
 
@@ -23,7 +24,7 @@ async def test_each_step_gets_its_own_secret(node: Node) -> None:
     await node.prepare(csi={field: {"name": name, "namespace": "default"} for field, name in fields.items()})
     pod = node.pod()
     assert await pod.setup() == {}
-    await node.client.patch(VOLUMES, node.name, {"spec": {"capacity": {"storage": "2Gi"}}})
+    await node.client.patch(PERSISTENT_VOLUMES, node.name, {"spec": {"capacity": {"storage": "2Gi"}}})
     assert await pod.setup() == {}
     sent = {name: node.requests(f"Node{name.title()}Volume")[0]["secrets"] for name in fields.values()}
     assert sent == {name: {"step": name} for name in fields.values()}

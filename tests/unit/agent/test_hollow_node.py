@@ -12,9 +12,9 @@ from grpc import StatusCode
 from grpc.aio import AioRpcError, Metadata
 from knarr.agent.runtime import Image, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.grpc import translate
-from polling import until
 
 from tests.cluster.agent.node import NODE, TestNode
+from tests.support.polling import until
 
 
 async def until_quiet(node: TestNode) -> None:

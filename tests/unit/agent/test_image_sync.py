@@ -21,7 +21,8 @@ from knarr.agent.images.sync_status import transfers_of
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
 from knarr.kits.oci import Archive, add_file
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 
 def test_the_list_is_read_as_it_was_written() -> None:

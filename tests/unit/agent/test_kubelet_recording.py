@@ -1,6 +1,7 @@
-"""Goal: the agent decides as kubelet does. Method: `sh tests/kubelet.sh --record` has run pods on a real kubelet.
-The agent's code gets the same pods, with a simulated runtime and without mounting. Its requests to the runtime, its
-files, its cgroup values and its statuses must be kubelet's, except for the differences in tests/kubelet/kept.py."""
+"""Goal: the agent decides as kubelet does. Method: `sh tests/manual.sh kubelet --record` has run pods on a real
+kubelet. The agent's code gets the same pods, with a simulated runtime and without mounting. Its requests to the
+runtime, its files, its cgroup values and its statuses must be kubelet's, except for the differences in
+tests/peers/kubelet/kept.py."""
 
 from __future__ import annotations
 
@@ -31,10 +32,21 @@ from knarr.agent.volumes import Context, PodVolumes, Token, unused
 from knarr.kits.text.quantity import quantity
 from knarr.kits.text.timestamps import seconds_or_zero
 
-from tests.kubelet.cases import all_cases
-from tests.kubelet.cases.base import HOST, IMAGES, NAMESPACE, NODE, NODE_IP, OBJECTS, POD_IP, RESOLV_CONF, SCRATCH, TIME
-from tests.kubelet.compare import comparable_status, differences, digest, recorded
-from tests.kubelet.observe import comparable_request, files, with_constants
+from tests.peers.kubelet.cases import all_cases
+from tests.peers.kubelet.cases.base import (
+    HOST,
+    IMAGES,
+    NAMESPACE,
+    NODE,
+    NODE_IP,
+    OBJECTS,
+    POD_IP,
+    RESOLV_CONF,
+    SCRATCH,
+    TIME,
+)
+from tests.peers.kubelet.compare import comparable_status, differences, digest, recorded
+from tests.peers.kubelet.observe import comparable_request, files, with_constants
 
 API_SERVICE = {
     "metadata": {"name": "kubernetes", "namespace": "default"},

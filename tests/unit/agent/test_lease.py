@@ -9,9 +9,9 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr.agent.node import lease
 from knarr.client import Connection
-from polling import eventually, until
 
 from tests.cluster.agent.node import config_for
+from tests.support.polling import eventually, until
 
 
 async def test_the_lease_is_renewed_beside_a_blocked_loop_until_the_grace_period_ends(

@@ -16,7 +16,8 @@ from knarr.agent.node.volume_report import ANNOTATION, VolumeReport
 from knarr.agent.pods.env import Sources
 from knarr.agent.volumes import Context, MountLost, PodVolumes
 from knarr.agent.volumes.claim import CREATED_ANNOTATION, PROVISIONED_BY
-from polling import until
+
+from tests.support.polling import until
 
 CONTAINER = {"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
 

@@ -25,7 +25,8 @@ from knarr.agent.runtime import ContainerState
 from knarr.agent.server.logs import normal_time
 from knarr.logs.query import LogQuery
 from knarr.logs.settings import LogSettings
-from polling import eventually, until
+
+from tests.support.polling import eventually, until
 
 GIB = 1 << 30
 POD = {"metadata": {"namespace": "shop", "name": "web", "uid": "u"}, "spec": {"containers": [{"name": "app"}]}}

@@ -23,7 +23,8 @@ from knarr.agent.server.logs import (
     rotate,
     tail_offset,
 )
-from polling import DEADLINE_SECONDS, until
+
+from tests.support.polling import DEADLINE_SECONDS, until
 
 
 def line(second: int, text: str, tag: str = "F") -> bytes:

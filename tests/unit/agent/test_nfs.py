@@ -1,5 +1,5 @@
 """Goal: NFS volumes are mounted with the right arguments, and failures are reported. Method: a script in place of
-`mount`. tests/vm.sh has a real server."""
+`mount`. `tests/manual.sh vm` has a real server."""
 
 from __future__ import annotations
 

@@ -12,7 +12,8 @@ import pytest
 from knarr import _core
 from knarr.cluster.pki import host_certificates
 from knarr.kits.crypto.certificates import Leaf
-from polling import DEADLINE_SECONDS, eventually
+
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 UPGRADE = b"Connection: Upgrade\r\nUpgrade: SPDY/3.1\r\n"
 

@@ -16,10 +16,10 @@ from knarr.agent.host.disk_io import DiskIo
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.server.handlers import Handlers, Whole
 from knarr.agent.volumes import measure
-from polling import until
-from scrapes import Scrape
 
 from tests.cluster.agent.node import TestNode
+from tests.support.polling import until
+from tests.support.scrapes import Scrape
 
 
 async def scrape(node: TestNode) -> Scrape:

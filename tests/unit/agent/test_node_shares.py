@@ -21,9 +21,9 @@ from knarr.agent.runtime.cri import CriRuntime
 from knarr.agent.volumes import Context, PodVolumes
 from knarr.client.events import Event, Recorder
 from knarr.kits.shares import FairAmounts
-from polling import until
 
 from tests.cluster.agent.node import NODE, TestNode
+from tests.support.polling import until
 
 
 @pytest.fixture

@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.runtime import ContainerState, ExecResult, RuntimeCallError
-from polling import until
 
 from tests.cluster.agent.node import TestNode
+from tests.support.polling import until
 
 HOUR = 3600
 

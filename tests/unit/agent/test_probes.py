@@ -12,7 +12,8 @@ import pytest
 from knarr.agent.pods.probe_requests import Outcome, grpc_health
 from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult, Runtime
-from polling import until
+
+from tests.support.polling import until
 
 PROBE = {"exec": {"command": ["ready"]}, "periodSeconds": 3600}
 

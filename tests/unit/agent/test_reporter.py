@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.agent.pods.status_reporter import Reporter, status_patch
-from polling import until
 
 from tests.cluster.agent.fake_api import _merge
+from tests.support.polling import until
 
 CONDITIONS = st.lists(
     st.fixed_dictionaries(

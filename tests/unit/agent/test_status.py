@@ -7,7 +7,7 @@ from knarr.agent.pods import step as steps
 from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection
 from knarr.agent.pods.status import Host, pod_status
 
-from .test_step import EXITED, NOW, box, init, pod, ran, seen
+from tests.unit.agent.test_step import EXITED, NOW, box, init, pod, ran, seen
 
 HOST = Host(("10.0.0.1",), "containerd")
 

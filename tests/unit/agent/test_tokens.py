@@ -16,9 +16,9 @@ from knarr.agent.pods.env import Sources
 from knarr.agent.pods.referenced_objects import Tokens
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError
 from knarr.client import ApiError
-from polling import until
 
 from tests.cluster.agent.node import TestNode
+from tests.support.polling import until
 
 POD = {
     "metadata": {"name": "p", "namespace": "ns", "uid": "u"},

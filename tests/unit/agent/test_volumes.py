@@ -25,7 +25,8 @@ from knarr.agent.runtime import Device
 from knarr.agent.volumes import Context, MountLost, PodVolumes, Token, VolumeError, disk_usage, subpath, teardown
 from knarr.agent.volumes.atomic import write
 from knarr.agent.volumes.base import Budget, File
-from polling import DEADLINE_SECONDS, until
+
+from tests.support.polling import DEADLINE_SECONDS, until
 
 #: What claims are bound to.
 VOLUMES: dict[str, dict[str, Any]] = {}

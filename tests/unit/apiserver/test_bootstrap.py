@@ -9,7 +9,8 @@ from unittest.mock import Mock
 import pytest
 from knarr import Cluster
 from knarr.apiserver.bootstrap.objects import mend, publish_client_ca
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 GET = {"apiGroups": [""], "resources": ["pods"], "verbs": ["get"]}
 LIST = {"apiGroups": [""], "resources": ["pods"], "verbs": ["list"]}

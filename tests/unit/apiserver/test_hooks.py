@@ -15,7 +15,8 @@ import pytest
 from knarr import _core
 from knarr.declare import Kind
 from knarr.declare.rules import meta_create, meta_update
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 Object = dict[str, Any]
 Hook = Callable[[Object, Object, Object | None], Any]

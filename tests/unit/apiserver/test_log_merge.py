@@ -13,7 +13,8 @@ from knarr.apiserver.log_search.merge import Merger, Tail
 from knarr.apiserver.log_search.records import RECORD_BYTES_MAX, Mark, NodeDecoder, NodeError, Notice, time_of
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import LogQuery
-from log_nodes import CAUGHT_UP, END, line
+
+from tests.support.log_nodes import CAUGHT_UP, END, line
 
 START = parse_nanoseconds("2026-01-31T10:00:00Z")
 seconds = st.lists(st.integers(0, 20), max_size=30)

@@ -31,8 +31,9 @@ from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.log_search import LogNotice, PartialResult
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import SEARCH_PATH, LogQuery
-from log_nodes import CAUGHT_UP, END, line, live, mock_cluster, stored
-from polling import eventually
+
+from tests.support.log_nodes import CAUGHT_UP, END, line, live, mock_cluster, stored
+from tests.support.polling import eventually
 
 RBAC = "rbac.authorization.k8s.io/v1"
 # user: the namespace of the binding, the resource and its names

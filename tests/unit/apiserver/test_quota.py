@@ -14,7 +14,8 @@ from knarr.apiserver.local import Local
 from knarr.apiserver.quota import MasterQuota
 from knarr.errors import StatusError
 from knarr.testing.cluster import Cluster
-from polling import eventually
+
+from tests.support.polling import eventually
 
 MIB = 1 << 20
 QUOTA, STEP = 16 * MIB, 4 * MIB

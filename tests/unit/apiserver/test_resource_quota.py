@@ -13,7 +13,8 @@ import pytest
 from knarr import Cluster
 from knarr.client.errors import Forbidden
 from knarr.sdk.sync import SyncClient
-from polling import eventually
+
+from tests.support.polling import eventually
 
 NUMBERS = count()
 

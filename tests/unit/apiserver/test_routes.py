@@ -11,9 +11,9 @@ from contextlib import ExitStack
 import pytest
 from knarr.apiserver import ApiServer, routes
 from knarr.apiserver.http import Request, Response, Route, User
-from polling import eventually
 
-from bench.harness.composed import configure, options_of
+from tests.support.composed import configure, options_of
+from tests.support.polling import eventually
 
 ADMIN = User("admin", groups=("system:masters",))
 

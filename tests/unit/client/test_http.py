@@ -12,7 +12,6 @@ from typing import Any
 
 import pytest
 from aiohttp import web
-from clusters import free_port
 from knarr._core import View
 from knarr.client import AlreadyExists, Conflict, ConnectionFailed, Expired, HttpClient, Informer, NotFound, Resource
 from knarr.client.errors import Forbidden, of_answer
@@ -21,7 +20,9 @@ from knarr.client.http import Step, Written
 from knarr.client.informer import ObjectSink
 from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
 from knarr.client.protocol import Preconditions
-from polling import DEADLINE_SECONDS, until
+
+from tests.support.clusters import free_port
+from tests.support.polling import DEADLINE_SECONDS, until
 
 PODS = Resource("", "v1", "pods", "Pod")
 LEASES = Resource("coordination.k8s.io", "v1", "leases", "Lease")

@@ -10,7 +10,8 @@ from aiohttp.test_utils import RawTestServer
 from knarr.client import Connection, Forbidden, HttpClient, Informer, Resource
 from knarr.client.informer import ObjectSink
 from knarr.kits.tasks import TaskHealth, TaskSet
-from polling import until
+
+from tests.support.polling import until
 
 
 async def test_refused_watches_are_reported_until_the_last_works_or_ends(monkeypatch: pytest.MonkeyPatch) -> None:

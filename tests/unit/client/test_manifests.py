@@ -1,12 +1,12 @@
 """Goal: a manifest that kubectl reads gives the same object. Method: kubectl 1.34's results for written and generated
-texts, which `python -m tests.differential.manifests --record` saves."""
+texts, which `python -m tests.peers.differential.manifests --record` saves."""
 
 from __future__ import annotations
 
 import gzip
 import json
 
-from tests.differential.manifests import KNOWN, RECORDED, WRITTEN, read_with_knarr, same
+from tests.peers.differential.manifests import KNOWN, RECORDED, WRITTEN, read_with_knarr, same
 
 CASES = dict(json.loads(gzip.decompress(RECORDED.read_bytes())))
 

@@ -9,13 +9,14 @@ import tomllib
 from pathlib import Path
 
 import pytest
-from clusters import ROOT
 from knarr.cluster.backup import backup_s3, backup_state
 from knarr.cluster.backup.backup_state import Backup, State
 from knarr.cluster.config import load, settle
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings, config_file
 from knarr.cluster.status import backup_status
+
+from tests.support.clusters import ROOT
 
 KEYS = "aws_access_key_id = id\naws_secret_access_key = hunter2\n"
 

@@ -11,7 +11,6 @@ import tarfile
 from pathlib import Path
 
 import pytest
-from clusters import run
 from knarr import _core
 from knarr.cluster.backup import backup_state, backup_timer, backups, snapshot_file, snapshots
 from knarr.cluster.backup.backup_state import Backup, State
@@ -21,7 +20,8 @@ from knarr.cluster.settings import backup_settings
 from knarr.cluster.status import backup_status
 from knarr.kits.crypto import age, age_keys
 
-from tests.backups import kills
+from tests.support.clusters import run
+from tests.unit.cluster import kills
 
 HOST = {"node_name": "a", "node_ip": "127.0.0.1"}
 IDENTITY = bytes(range(32))

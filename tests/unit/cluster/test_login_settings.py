@@ -6,7 +6,6 @@ import json
 import re
 from pathlib import Path
 
-import manual
 import pytest
 import yaml
 from knarr.cluster.config import settle
@@ -14,7 +13,8 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import admission, authentication
 from knarr.files.kube_file import KubeFileError
 
-from tests.login import cases
+from tests.support import doc_examples as manual
+from tests.support.login import cases
 
 ISSUER = {"oidc_issuer_url": "https://id.example.com", "oidc_client_id": "knarr"}
 

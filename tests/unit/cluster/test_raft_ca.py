@@ -1,5 +1,6 @@
 """Goal: all masters derive the same Raft CA, and trust the cluster's CA on the Raft port only until they have migrated.
-Method: data directories prepared as at a start, and stores on loopback. `sh tests/upgrade.sh` uses a real old build."""
+Method: data directories prepared as at a start, and stores on loopback. `sh tests/manual.sh upgrade` uses a real old
+build."""
 
 from __future__ import annotations
 
@@ -12,8 +13,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-import raft_port
-from clusters import eventually, free_port
 from cryptography.hazmat.primitives.asymmetric import ec
 from knarr import _core
 from knarr.apiserver.routes.join import KEYS, RAFT_CA_LEVEL
@@ -23,6 +22,9 @@ from knarr.cluster.pki.authorities import RAFT, derived_key
 from knarr.cluster.pki.prepare import STAMP, digests, prepare
 from knarr.cluster.roles.server import member
 from knarr.raft import Member
+
+from tests.support import raft_port
+from tests.support.clusters import eventually, free_port
 
 
 def new_master(directory: Path) -> Config:

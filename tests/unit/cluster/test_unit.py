@@ -7,8 +7,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from clusters import run
 from knarr.cluster.supervision import systemd, systemd_unit
+
+from tests.support.clusters import run
 
 needs_analyze = pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd-analyze is not installed")
 

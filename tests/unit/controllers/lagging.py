@@ -37,7 +37,8 @@ from knarr.client.protocol import Object, Resource
 from knarr.controllers.runtime.declare import Controller, bind, keys_of, subscribe, union
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every
-from support import Refused, World
+
+from tests.unit.controllers.support import Refused, World
 
 Objects = dict[tuple[Resource, str, str], Object]
 Key = tuple[str, str]  # a controller's name, and one of its keys

@@ -8,7 +8,8 @@ from typing import Any
 from knarr.client.protocol import Object
 from knarr.client.resources import IP_ADDRESSES, SERVICE_CIDRS, SERVICES
 from knarr.controllers import ip_addresses, service_cidrs
-from support import World
+
+from tests.unit.controllers.support import World
 
 
 def put_service(w: World, name: str, address: str) -> None:

@@ -18,7 +18,7 @@ from knarr.client.resources import (
 )
 from knarr.controllers import attach_detach, persistentvolume_binder
 
-from .support import World
+from tests.unit.controllers.support import World
 
 NAME = "kubernetes.io/csi/d^h"
 CONTROLLER = attach_detach.CONTROLLER.name

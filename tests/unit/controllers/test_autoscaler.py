@@ -16,7 +16,8 @@ from knarr.controllers._autoscaler.replicas import _duration
 from knarr.controllers.runtime.declare import Unanswered
 from knarr.controllers.runtime.plan import Plan
 from knarr.kits.text.timestamps import format_time
-from support import START, World
+
+from tests.unit.controllers.support import START, World
 
 OLD = format_time(START - timedelta(hours=1))
 CPU = {"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 50}}}

@@ -15,7 +15,8 @@ from knarr.client.protocol import Object
 from knarr.client.resources import CERTIFICATE_SIGNING_REQUESTS
 from knarr.controllers import certificate_signing
 from knarr.kits.crypto.certificates import general_names, make_key, pem_of_key
-from support import World
+
+from tests.unit.controllers.support import World
 
 CLIENT = "kubernetes.io/kube-apiserver-client"
 KUBELET = f"{CLIENT}-kubelet"

@@ -16,8 +16,9 @@ from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers import cronjob
 from knarr.controllers._cronjob.schedule import Schedule, due
-from support import START, World
-from test_job_failures import step_refusing
+
+from tests.unit.controllers.support import START, World
+from tests.unit.controllers.test_job_failures import step_refusing
 
 KEY = "default/c"
 DONE = {"type": "Complete", "status": "True"}

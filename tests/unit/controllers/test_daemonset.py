@@ -20,7 +20,8 @@ from knarr.controllers import daemonset
 from knarr.controllers._daemonset.nodes import GENERATION, REVISION, Choice, DaemonSet, Node
 from knarr.controllers.runtime.plan import Write
 from knarr.kits.text.timestamps import format_time
-from support import Refused, World, make_ready, settle
+
+from tests.unit.controllers.support import Refused, World, make_ready, settle
 
 LABELS = {"app": "logs"}
 

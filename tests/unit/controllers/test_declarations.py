@@ -11,7 +11,7 @@ from knarr.controllers import NAMES, load
 from knarr.controllers.runtime.declare import union
 from knarr.controllers.runtime.rbac import roles, rules, table
 
-from .support import World
+from tests.unit.controllers.support import World
 
 
 def test_every_module_is_listed_and_every_name_is_a_module() -> None:

@@ -16,7 +16,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers import deployment, replicaset
-from support import World, make_ready, settle
+
+from tests.unit.controllers.support import World, make_ready, settle
 
 
 def body(replicas: int, image: str = "a", **spec: Any) -> dict[str, Any]:

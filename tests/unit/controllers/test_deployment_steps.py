@@ -12,7 +12,8 @@ from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers import deployment
 from knarr.controllers._deployment.rollout import DESIRED, HISTORY, MAXIMUM, REVISION
 from knarr.controllers.runtime.objects import condition, controller_reference
-from support import World
+
+from tests.unit.controllers.support import World
 
 LABELS = {"app": "web"}
 RECREATE = {"type": "Recreate"}

@@ -17,7 +17,8 @@ from knarr.controllers import disruption
 from knarr.controllers.runtime.declare import Question
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.kits.text.timestamps import format_time
-from support import World
+
+from tests.unit.controllers.support import World
 
 LABELS = {"app": "web"}
 HERDS = Resource("example.com", "v1", "herds", "Herd")

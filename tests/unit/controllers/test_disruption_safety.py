@@ -19,8 +19,9 @@ from knarr.controllers import disruption
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.plan import Plan
 from knarr.kits.text.timestamps import format_time
-from lagging import Lagging
-from test_disruption import put_budget, put_owner, put_pod
+
+from tests.unit.controllers.lagging import Lagging
+from tests.unit.controllers.test_disruption import put_budget, put_owner, put_pod
 
 Reconcile = Callable[[Views, str, datetime], Plan]
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
 from knarr.controllers import flow_schema
-from support import World
+
+from tests.unit.controllers.support import World
 
 
 def test_a_schema_says_whether_its_level_is_there() -> None:

@@ -9,7 +9,6 @@ from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from clusters import eventually, free_port
 from knarr import Cluster
 from knarr.client.protocol import Resource
 from knarr.client.resources import CONFIG_MAPS
@@ -17,6 +16,8 @@ from knarr.controllers.runtime.declare import Controller, Meta, Views, Watch
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.sources import CatalogSources
 from knarr.controllers.runtime.wakes import Itself
+
+from tests.support.clusters import eventually, free_port
 
 
 class Panic(BaseException):

@@ -17,7 +17,8 @@ from knarr.client.resources import JOBS, PODS
 from knarr.controllers import job, job_orphans, ttl_after_finished
 from knarr.controllers._job import indexes
 from knarr.controllers._job.pods import FAILURES, INDEX, TRACKING
-from support import World
+
+from tests.unit.controllers.support import World
 
 KEY = "default/j"
 

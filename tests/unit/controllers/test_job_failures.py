@@ -15,8 +15,9 @@ from knarr.controllers._job.pods import FAILURES, IGNORED, INDEX, TRACKING
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Write
 from knarr.kits.text.timestamps import format_time
-from support import START, Refused, World
-from test_job import KEY, conditions, pods, run, spec, status, the_job, world
+
+from tests.unit.controllers.support import START, Refused, World
+from tests.unit.controllers.test_job import KEY, conditions, pods, run, spec, status, the_job, world
 
 PER_INDEX: Object = {"completionMode": "Indexed", "backoffLimitPerIndex": 1, "backoffLimit": 2**31 - 1}
 DISRUPTED = {"type": "DisruptionTarget", "status": "True"}

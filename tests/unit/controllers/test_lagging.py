@@ -10,7 +10,8 @@ from knarr.client.resources import PODS, REPLICA_SETS
 from knarr.controllers import _replicas, replicaset
 from knarr.controllers.runtime.declare import Views
 from knarr.controllers.runtime.plan import Plan, Write
-from lagging import Lagging, Written
+
+from tests.unit.controllers.lagging import Lagging, Written
 
 SEEDS = range(20)
 

@@ -39,7 +39,8 @@ from knarr.controllers._discovery import find_resource
 from knarr.controllers._statefulset.claims import TEMPLATES_MAX
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Unanswered, Views
 from knarr.controllers.runtime.objects import condition, controller_reference
-from support import START, World
+
+from tests.unit.controllers.support import START, World
 
 LABELS = {"app": "w"}
 

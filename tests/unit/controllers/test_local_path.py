@@ -10,8 +10,8 @@ from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_V
 from knarr.controllers import local_path, pv_protection
 from knarr.controllers._storage.rows import OLD_PROVISIONER, PROVISIONER, SELECTED_NODE
 
-from .support import World
-from .test_storage import CHOSEN, change, claim, state, volume, world
+from tests.unit.controllers.support import World
+from tests.unit.controllers.test_storage import CHOSEN, change, claim, state, volume, world
 
 RETAIN = {"persistentVolumeReclaimPolicy": "Retain"}
 LARGER = {"resources": {"requests": {"storage": "3Gi"}}}

@@ -13,7 +13,8 @@ from knarr.controllers._node.zones import Rates, Zones
 from knarr.controllers.runtime.objects import condition
 from knarr.controllers.runtime.plan import Write
 from knarr.kits.text.timestamps import format_time
-from support import START, Refused, World
+
+from tests.unit.controllers.support import START, Refused, World
 
 UNREACHABLE = "node.kubernetes.io/unreachable"
 NOT_READY = "node.kubernetes.io/not-ready"

@@ -39,7 +39,8 @@ from knarr.controllers import (
 )
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Views
 from knarr.controllers.runtime.plan import Plan
-from support import World
+
+from tests.unit.controllers.support import World
 
 
 def meta(name: str, space: str = "n", **more: Any) -> dict[str, Any]:

@@ -8,7 +8,8 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DAEMON_SETS, DEPLOYMENTS, JOBS, NODES, PODS, REPLICA_SETS, STATEFUL_SETS
 from knarr.controllers import load
 from knarr.controllers.runtime.objects import controller_reference
-from support import World, settle
+
+from tests.unit.controllers.support import World, settle
 
 LABELS = {"app": "web"}
 TEMPLATE = {"metadata": {"labels": LABELS}, "spec": {"containers": [{"name": "c", "image": "i"}]}}

@@ -21,7 +21,8 @@ from knarr.client.resources import PODS, REPLICA_SETS, REPLICATION_CONTROLLERS
 from knarr.controllers import _replicas, replicaset, replicationcontroller
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.plan import slow_start
-from support import START, World, make_ready, settle
+
+from tests.unit.controllers.support import START, World, make_ready, settle
 
 LABELS = {"app": "web"}
 

@@ -18,7 +18,8 @@ from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
 from knarr.controllers import deployment, replicaset
 from knarr.kits.text.timestamps import format_time
-from lagging import Lagging, Written
+
+from tests.unit.controllers.lagging import Lagging, Written
 
 LABELS = {"app": "web"}
 

@@ -19,7 +19,8 @@ from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write
 from knarr.controllers.runtime.queue import WorkQueue
 from knarr.controllers.runtime.runner import Runner
-from polling import until
+
+from tests.support.polling import until
 
 PODS = Resource("", "v1", "pods", "Pod")
 

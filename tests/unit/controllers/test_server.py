@@ -37,7 +37,8 @@ from knarr.controllers import load
 from knarr.controllers.runtime.main import RunConfig, serve
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.rbac import roles
-from polling import until
+
+from tests.support.polling import until
 
 BINDINGS = Resource("rbac.authorization.k8s.io", "v1", "clusterrolebindings", "ClusterRoleBinding", namespaced=False)
 

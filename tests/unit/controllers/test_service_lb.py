@@ -9,7 +9,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, NODES, SERVICES
 from knarr.controllers.service_lb import CONTROLLER
 
-from .support import World
+from tests.unit.controllers.support import World
 
 
 def node(name: str, address: str, ready: str = "True", listening: str = "TCP/22") -> Object:

@@ -12,8 +12,6 @@ from datetime import datetime, timedelta
 from typing import Any
 
 import pytest
-import test_daemonset
-import test_statefulset
 from knarr.client.protocol import Object
 from knarr.client.resources import (
     CONTROLLER_REVISIONS,
@@ -29,7 +27,9 @@ from knarr.controllers._statefulset import claims
 from knarr.controllers.runtime.declare import Controller, Views
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.kits.text.timestamps import format_time
-from lagging import Lagging, Written
+
+from tests.unit.controllers import test_daemonset, test_statefulset
+from tests.unit.controllers.lagging import Lagging, Written
 
 SEEDS = range(40)
 SEEDS_FOR_FAULTS = range(400)  # the first failure ends the search

@@ -10,7 +10,8 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PODS
 from knarr.controllers import stale_disruption
 from knarr.kits.text.timestamps import format_time
-from support import START, World
+
+from tests.unit.controllers.support import START, World
 
 TARGET = {
     "type": "DisruptionTarget",

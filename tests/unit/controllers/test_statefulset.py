@@ -18,7 +18,8 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
 from knarr.controllers import _revisions, statefulset
-from support import World, make_ready, settle
+
+from tests.unit.controllers.support import World, make_ready, settle
 
 LABELS = {"app": "db"}
 ROLLING: Object = {"updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}}

@@ -10,8 +10,9 @@ from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.controllers import statefulset
 from knarr.controllers.runtime.plan import Write
-from support import Refused, World, settle
-from test_statefulset import CLAIM, body, change, kept, names, pod, world
+
+from tests.unit.controllers.support import Refused, World, settle
+from tests.unit.controllers.test_statefulset import CLAIM, body, change, kept, names, pod, world
 
 OPERATOR = {"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "operator"}
 RETAIN = kept("Retain", "Retain")

@@ -10,7 +10,8 @@ import pytest
 from knarr.client.resources import CONFIG_MAPS, ENDPOINT_SLICES, NODES, SECRETS, SERVICES
 from knarr.codec import yaml_load_all
 from knarr.controllers import bootstrap_signer, dns_endpoints
-from support import World
+
+from tests.unit.controllers.support import World
 
 SETTINGS = {"root_ca": "PEM", "server_url": "https://192.0.2.1:6443"}
 

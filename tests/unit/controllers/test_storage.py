@@ -28,7 +28,7 @@ from knarr.controllers import (
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Write
 
-from .support import World
+from tests.unit.controllers.support import World
 
 MODULES = (persistentvolume_binder, local_path, pvc_protection, pv_protection, vac_protection, ephemeral_volume)
 CHOSEN = {"volume.kubernetes.io/selected-node": "n1"}

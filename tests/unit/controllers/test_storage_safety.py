@@ -18,7 +18,8 @@ from knarr.controllers import local_path, persistentvolume_binder, pv_protection
 from knarr.controllers._storage.rows import BIND_COMPLETED, BOUND_BY_CONTROLLER, SELECTED_NODE
 from knarr.controllers.runtime.declare import Controller, Views
 from knarr.controllers.runtime.plan import Plan, Write
-from lagging import Lagging, Written
+
+from tests.unit.controllers.lagging import Lagging, Written
 
 CONTROLLERS = [each.CONTROLLER for each in (persistentvolume_binder, local_path, pv_protection, pvc_protection)]
 CLASSES = {"local": local_path.NAME, "kept": local_path.NAME, "by-hand": "kubernetes.io/no-provisioner"}

@@ -11,7 +11,8 @@ from knarr.client.protocol import Object
 from knarr.client.resources import SECRETS, SERVICE_ACCOUNTS
 from knarr.controllers import serviceaccount_token
 from knarr.controllers.runtime.declare import Unanswered
-from support import World
+
+from tests.unit.controllers.support import World
 
 NAME = "kubernetes.io/service-account.name"
 

@@ -8,8 +8,9 @@ import pytest
 from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers import endpointslice
 from knarr.controllers._topology import NoHints, assign
-from support import World
-from test_others import pod, service
+
+from tests.unit.controllers.support import World
+from tests.unit.controllers.test_others import pod, service
 
 THIRDS = dict.fromkeys("abc", 1 / 3)
 

@@ -15,8 +15,8 @@ from knarr.controllers._storage.rows import (
     SELECTED_NODE,
 )
 
-from .support import World
-from .test_storage import CHOSEN, change, claim, state, volume, world
+from tests.unit.controllers.support import World
+from tests.unit.controllers.test_storage import CHOSEN, change, claim, state, volume, world
 
 BINDER = "persistentvolume-binder"
 BY_NAME = {"namespace": "a", "name": "c"}

@@ -1,5 +1,5 @@
 """Goal: the dashboard's server responds only to its own page, only reads, and shows no more than the user may see.
-Method: HTTP requests to it, with a control plane in this process. tests/dashboard has the tests in a browser."""
+Method: HTTP requests to it, with a control plane in this process. tests/manual/dashboard has the tests in a browser."""
 
 import asyncio
 import json
@@ -11,7 +11,6 @@ from unittest.mock import Mock, patch
 
 import aiohttp
 import pytest
-from clusters import KNARR, run
 from knarr import Cluster
 from knarr.client.errors import Expired
 from knarr.client.http import HttpClient
@@ -19,7 +18,9 @@ from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.looping import Looping
 from knarr.dashboard import mirror, overview, sources
 from knarr.dashboard.server import serve
-from polling import until
+
+from tests.support.clusters import KNARR, run
+from tests.support.polling import until
 
 ROUTES = ("cluster", "kinds", "overview", "problems", "table", "object", "why", "logs", "search")
 RBAC = "rbac.authorization.k8s.io"

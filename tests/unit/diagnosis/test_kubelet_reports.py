@@ -1,5 +1,5 @@
-"""Goal: `why` understands what a real kubelet reports. Method: the statuses and Events that tests/kubelet.sh has
-recorded, served to a user who may read nothing else."""
+"""Goal: `why` understands what a real kubelet reports. Method: the statuses and Events that `tests/manual.sh kubelet`
+has recorded, served to a user who may read nothing else."""
 
 import json
 import re
@@ -13,8 +13,8 @@ from knarr.client.resources import PODS
 from knarr.client.wire import finish
 from knarr.diagnosis import diagnose, run
 
-from tests.kubelet.cases.base import TIME
-from tests.kubelet.compare import recorded
+from tests.peers.kubelet.cases.base import TIME
+from tests.peers.kubelet.compare import recorded
 
 EXPECTED = {
     "cgroup-out-of-memory": "OutOfMemory",

@@ -1,5 +1,5 @@
 """Goal: `why` needs no request for each object, judges waiting by its duration, and survives any input. Method: a
-control plane in this process, with a hollow node. tests/diagnosis has the causes themselves."""
+control plane in this process, with a hollow node. tests/cluster/diagnosis has the causes themselves."""
 
 import json
 from datetime import datetime, timedelta
@@ -14,10 +14,10 @@ from knarr.client.http import HttpClient
 from knarr.diagnosis import run
 from knarr.diagnosis.reader import Reader
 from knarr.diagnosis.wording import amount, printable
-from polling import eventually
 
-from tests.diagnosis.manifests import WIDGETS, cron_job, deployment, item, job, pod, requesting, service
-from tests.diagnosis.steps import create, explained
+from tests.cluster.diagnosis.manifests import WIDGETS, cron_job, deployment, item, job, pod, requesting, service
+from tests.cluster.diagnosis.steps import create, explained
+from tests.support.polling import eventually
 
 
 @pytest.fixture(scope="module")

@@ -6,7 +6,8 @@ from pathlib import Path
 
 from knarr.kits.process_metrics import certificate_expiry
 from knarr.kits.prometheus import SERIES_MAX, Counter, Histogram, exponential, text
-from scrapes import Scrape
+
+from tests.support.scrapes import Scrape
 
 
 def test_a_bucket_includes_its_bound_and_all_lower_buckets() -> None:

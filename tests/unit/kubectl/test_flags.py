@@ -9,13 +9,14 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from clusters import KUBECTL
 from knarr.kubectl import main
 from knarr.kubectl.flags import Flag, parse
 from knarr.kubectl.main import _taken
 from knarr.kubectl.session import GLOBAL
 from knarr.values import duration_seconds
-from transcripts import REWRITE
+
+from tests.support.clusters import KUBECTL
+from tests.support.transcripts import REWRITE
 
 FILE = Path(__file__).with_name("kubectl_flags.json")
 # Empty here: the command, or the program kustomize, applies kubectl's default itself. Nothing is cached.

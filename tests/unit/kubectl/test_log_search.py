@@ -12,7 +12,8 @@ from knarr.apiserver.routes.logs import ROUTES
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.kubectl.main import main
 from knarr.logs.query import LogQuery
-from log_nodes import line, mock_cluster, stored
+
+from tests.support.log_nodes import line, mock_cluster, stored
 
 TIME = "2026-01-31T10:00:01.000000000Z"
 

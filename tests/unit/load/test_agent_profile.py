@@ -19,9 +19,9 @@ from knarr.cluster.roles import node_key_follower
 from knarr.load import masters
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
-from polling import until
 
 from tests.cluster.agent.node import NODE, TestNode
+from tests.support.polling import until
 
 
 def network_of(directory: Path) -> NodeNetwork:

@@ -8,9 +8,10 @@ from contextlib import ExitStack, suppress
 from unittest.mock import Mock
 
 import pytest
-from clusters import free_port
 from knarr import _core
 from knarr.network.node import LocalPod, NetworkConfig, NodeNetwork
+
+from tests.support.clusters import free_port
 
 HOST, QUIET = "127.0.0.1", "127.0.0.2"
 NOISY = [f"127.0.1.{number}" for number in range(1, 41)]

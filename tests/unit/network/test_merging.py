@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from knarr.network.merging import Merged, merge
 from knarr.network.service_proxy.service_state import State
 
-from .kernel_model import KernelModel
+from tests.unit.network.kernel_model import KernelModel
 
 PARTS = st.dictionaries(st.sampled_from("mn"), st.dictionaries(st.sampled_from("abc"), st.sampled_from(["", "x", "y"])))
 

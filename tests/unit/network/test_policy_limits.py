@@ -16,9 +16,9 @@ from knarr.network.policy.peer_watches import COPIES_MAX, PeerWatches
 from knarr.network.policy.policy_state import State
 from knarr.network.policy.scopes import SCOPES_MAX, Scope
 from knarr.network.watches import Watch
-from polling import until
 
-from .test_policies import NODE, pod, policy, rules_of
+from tests.support.polling import until
+from tests.unit.network.test_policies import NODE, pod, policy, rules_of
 
 A, B = "10.244.0.2", "10.244.0.3"
 

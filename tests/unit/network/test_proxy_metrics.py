@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 from knarr.kits.prometheus import Histogram, text
 from knarr.network.service_proxy import metrics
-from scrapes import Scrape
+
+from tests.support.scrapes import Scrape
 
 
 def changed_at(stamp: str) -> dict[str, Any]:

@@ -17,8 +17,8 @@ from knarr.network.policy.policy_state import State
 from knarr.network.policy.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduced, selector_text
 from knarr.pods import selects
 
-from .kernel_model import KernelModel
-from .test_policies import NODE, pod, policy
+from tests.unit.network.kernel_model import KernelModel
+from tests.unit.network.test_policies import NODE, pod, policy
 
 WEB = {"matchLabels": {"app": "web"}}
 BLOCK = {"ipBlock": {"cidr": "10.0.0.0/8"}}

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import socket
 
-from clusters import free_port
 from knarr import _core
+
+from tests.support.clusters import free_port
 
 HOST = "127.0.0.1"
 

@@ -16,7 +16,8 @@ from knarr import Cluster
 from knarr.client.errors import Forbidden
 from knarr.scheduler import Plugin, Snapshot
 from knarr.sdk.objects import InputError
-from polling import eventually
+
+from tests.support.polling import eventually
 
 
 def node(name: str, cpu: int = 4, **labels: str) -> dict[str, Any]:

@@ -22,7 +22,8 @@ from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.sdk.objects import InputError, Object, read, wrap
 from knarr.sdk.sync import SyncClient
 from knarr.sdk.wait import WaitTimeout, parse
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 if TYPE_CHECKING:
     from knarr.testing.cluster import Cluster

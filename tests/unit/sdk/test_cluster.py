@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 from knarr import Cluster
-from polling import DEADLINE_SECONDS, eventually
+
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 POD = {
     "apiVersion": "v1",

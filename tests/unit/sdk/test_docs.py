@@ -18,7 +18,8 @@ import pytest
 from knarr import Client
 from knarr.codec import yaml_dump, yaml_load_all
 from knarr.operators import roles
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 if TYPE_CHECKING:
     from knarr.testing.cluster import Cluster

@@ -7,7 +7,8 @@ import subprocess
 import sys
 
 from knarr import Cluster
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 CLIENTS = """
 import multiprocessing, sys

@@ -22,7 +22,8 @@ from knarr.controllers.runtime import lease
 from knarr.controllers.runtime.declare import Meta
 from knarr.controllers.runtime.main import RunConfig, serve
 from knarr.operators import Controller, Itself, Plan, Views, Watch, Write
-from polling import DEADLINE_SECONDS, eventually
+
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 NAMES = ("a", "b", "c")
 MISSING_CRD = """

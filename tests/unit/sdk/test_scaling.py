@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from knarr import Cluster
-from polling import DEADLINE_SECONDS
+
+from tests.support.polling import DEADLINE_SECONDS
 
 LABELS = {"app": "web"}
 

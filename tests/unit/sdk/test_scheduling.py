@@ -6,7 +6,8 @@ from __future__ import annotations
 from typing import Any
 
 from knarr import Cluster
-from polling import DEADLINE_SECONDS, eventually
+
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 HOSTNAME = "kubernetes.io/hostname"
 

@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from bench.processes import cpu_seconds, cpu_seconds_with_children
+from tests.support.processes import cpu_seconds, cpu_seconds_with_children
 
 WORK = "import time\nwhile time.process_time() < 0.3: pass\nprint(flush=True)\ninput()"
 

@@ -2,7 +2,7 @@
 
 Knows sandboxes, containers, images and their states. Does not know pod specs, the API or policy: `pods/step.py`
 decides what to start and when. Implementations: `cri` (any CRI endpoint), `docker`, and `hollow` (simulates
-containers). All of them must pass `tests/suites/test_runtime.py`.
+containers). All of them must pass `tests/cluster/agent/test_runtime.py`.
 
 Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in the CRI.
 """

@@ -17,7 +17,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// The program: $ETCD, or what tests/etcd.sh prints.
+/// The program: $ETCD, or what tests/programs/etcd.sh prints.
 fn program(name: &str) -> PathBuf {
     static ETCD: OnceLock<PathBuf> = OnceLock::new();
     let etcd = ETCD.get_or_init(|| {
@@ -25,7 +25,7 @@ fn program(name: &str) -> PathBuf {
             return named.into();
         }
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let printed = Command::new("sh").arg("tests/etcd.sh").current_dir(root).output().unwrap();
+        let printed = Command::new("sh").arg("tests/programs/etcd.sh").current_dir(root).output().unwrap();
         assert!(printed.status.success(), "{}", String::from_utf8_lossy(&printed.stderr));
         String::from_utf8(printed.stdout).unwrap().trim().into()
     });

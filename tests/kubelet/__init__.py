@@ -1,5 +1,0 @@
-"""Compares knarr's agent with a real kubelet: `sh tests/kubelet.sh`.
-
-`cases/` has the pods. `node.py` starts one of the two on a containerd, `drive.py` runs the cases there, and
-`observe.py` records what a pod got. `run.py` compares the two sides, except for the differences in `kept.py`.
-"""

@@ -1,0 +1,1 @@
+"""Other people's programs against knarr: see tests/manual.sh clients."""

@@ -1,0 +1,132 @@
+"""Each alert fires for its fault, and for no other. `tests/manual.sh monitoring` runs this.
+
+usage: python -m tests.manual.monitoring.rules PROMTOOL
+
+Method: `promtool test rules` with an hour of healthy series, of which each case replaces some.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import subprocess
+import sys
+import tempfile
+from collections import Counter
+from pathlib import Path
+
+from knarr.cluster.supervision.supervisor import RENEWAL_RETRY_SECONDS, RENEWAL_SECONDS_MAX
+
+RULES = Path(__file__).parents[3] / "deploy" / "monitoring" / "alerts.yaml"
+API, NODE = 'job="apiserver"', 'job="kubelet", metrics_path="/metrics"'
+GETS = f'apiserver_request_duration_seconds_bucket{{{API}, resource="pods", verb="GET"'
+
+# A value, FIRST+STEP for one that changes each minute, or the values of all minutes.
+HEALTHY = {
+    f"up{{{API}}}": "1",
+    f"up{{{NODE}}}": "1",
+    "knarr_leader": "1",
+    'knarr_raft_member_up{member="b"}': "1",
+    'knarr_raft_member_lag_entries{member="b"}': "3",
+    "knarr_raft_term": "9",
+    "knarr_store_available": "1",
+    'knarr_store_fsync_duration_seconds_bucket{le="0.512"}': "0+100",
+    'knarr_store_fsync_duration_seconds_bucket{le="1.024"}': "0+100",
+    'knarr_store_fsync_duration_seconds_bucket{le="+Inf"}': "0+100",
+    'knarr_store_fsync_duration_seconds_bucket{le="0.256"}': "0+100",
+    "knarr_store_quota_used_bytes": "70",
+    "knarr_store_quota_bytes": "100",
+    "knarr_store_filesystem_available_bytes": "50",
+    "knarr_store_filesystem_size_bytes": "100",
+    "knarr_store_audit_failures_total": "0",
+    "knarr_backup_last_success_timestamp_seconds": "0",  # a new cluster
+    "knarr_backup_overdue": "0",
+    "knarr_backup_failing": "0",
+    f'apiserver_request_total{{{API}, code="200"}}': "0+100",
+    f'apiserver_request_total{{{API}, code="500"}}': "0+1",
+    f"apiserver_request_terminations_total{{{API}}}": "0+1",
+    f'{GETS}, le="1"}}': "0+100",
+    f'{GETS}, le="2"}}': "0+100",
+    f'{GETS}, le="+Inf"}}': "0+100",
+    'aggregator_unavailable_apiservice{name="v1.a"}': "0",
+    "knarr_controllers_up": "1",
+    f'workqueue_depth{{{API}, name="job"}}': "5",
+    'scheduler_pending_pods{queue="unschedulable"}': "0",
+    "kubelet_evictions": "4",
+    "kubelet_volume_stats_available_bytes": "1000",
+    "kubelet_volume_stats_capacity_bytes": "10000",
+    "kubelet_volume_stats_inodes_free": "50",
+    "kubelet_volume_stats_inodes": "100",
+    'knarr_certificate_expiration_timestamp_seconds{job="kubelet"}': "9000000",
+    "kubelet_server_expiration_renew_errors": "1",
+    'apiserver_client_certificate_expiration_seconds_bucket{le="604800"}': "7",
+}
+MINUTES = range(61)
+HUNG_RENEWALS = " ".join(str(int(60 * at // (RENEWAL_SECONDS_MAX + RENEWAL_RETRY_SECONDS))) for at in MINUTES)
+FAULTS = [
+    ("KnarrAPIServerDown", {f"up{{{API}}}": "0"}),
+    (
+        "KnarrMasterLost",
+        {'knarr_raft_member_up{member="b"}': "0", 'knarr_raft_member_lag_entries{member="b"}': "99999"},
+    ),
+    ("KnarrStoreUnavailable", {"knarr_store_available": "0"}),
+    ("KnarrFrequentElections", {"knarr_raft_term": "9+1"}),
+    ("KnarrMasterLagging", {'knarr_raft_member_lag_entries{member="b"}': "99999"}),
+    ("KnarrSlowDisk", {f'knarr_store_fsync_duration_seconds_bucket{{le="{le}"}}': "0+90" for le in (0.256, 0.512)}),
+    ("KnarrStoreNearQuota", {"knarr_store_quota_used_bytes": "90"}),
+    ("KnarrStoreDiskFillingUp", {"knarr_store_filesystem_available_bytes": "5"}),
+    ("KnarrStoreMemoryDamaged", {"knarr_store_audit_failures_total": "1"}),
+    ("KnarrBackupOverdue", {"knarr_backup_overdue": "1"}),
+    ("KnarrBackupFailing", {"knarr_backup_failing": "1"}),
+    ("KnarrAPIErrors", {f'apiserver_request_total{{{API}, code="500"}}': "0+10"}),
+    ("KnarrAPIRequestsTerminated", {f"apiserver_request_terminations_total{{{API}}}": "0+10"}),
+    ("KnarrAPISlow", {f'{GETS}, le="1"}}': "0+90"}),
+    ("KnarrAggregatedAPIDown", {'aggregator_unavailable_apiservice{name="v1.a"}': "1"}),
+    ("KnarrControllersDown", {"knarr_controllers_up": "0"}),
+    ("KnarrControllerBacklog", {f'workqueue_depth{{{API}, name="job"}}': "500"}),
+    ("KnarrPodsUnschedulable", {'scheduler_pending_pods{queue="unschedulable"}': "1"}),
+    ("KnarrNodeDown", {f"up{{{NODE}}}": "0"}),
+    ("KnarrPodsEvicted", {"kubelet_evictions": "0+1"}),
+    ("KnarrVolumeFillingUp", {"kubelet_volume_stats_available_bytes": "100"}),
+    ("KnarrVolumeFillingUp", {"kubelet_volume_stats_available_bytes": "1000-1"}),
+    ("KnarrVolumeInodesFillingUp", {"kubelet_volume_stats_inodes_free": "1"}),
+    ("KnarrCertificateExpiring", {'knarr_certificate_expiration_timestamp_seconds{job="kubelet"}': "0"}),
+    ("KnarrCertificateRenewalFailing", {"kubelet_server_expiration_renew_errors": "0+1"}),
+    ("KnarrCertificateRenewalFailing", {"kubelet_server_expiration_renew_errors": HUNG_RENEWALS}),
+    ("KnarrClientCertificateExpiring", {'apiserver_client_certificate_expiration_seconds_bucket{le="604800"}': "0+1"}),
+]
+HARMLESS = [
+    {},
+    {"kubelet_volume_stats_inodes_free": "0", "kubelet_volume_stats_inodes": "0"},
+    {"kubelet_server_expiration_renew_errors": " ".join(str(int(at > 20)) for at in MINUTES)},
+]
+
+
+def values(text: str) -> str:
+    return text if " " in text else f"{text}+0x60" if text.isdigit() else f"{text}x60"
+
+
+def case(alert: str | None, changed: dict[str, str]) -> dict[str, object]:
+    """An alert must fire all through the last ten minutes. Without one, none may ever have fired."""
+    assert changed.keys() <= HEALTHY.keys(), changed
+    series = [{"series": name, "values": values(text)} for name, text in (HEALTHY | changed).items()]
+    firing = 'ALERTS{alertstate="firing"}' if alert else 'count_over_time(ALERTS{alertstate="firing"}[1h])'
+    expected = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    checks = [
+        {"expr": f"count by (alertname) ({firing})", "eval_time": f"{at}m", "exp_samples": expected}
+        for at in MINUTES[-10:]
+    ]
+    return {"name": alert or "healthy", "interval": "1m", "input_series": series, "promql_expr_test": checks}
+
+
+def main(promtool: str) -> None:
+    assert not Counter(re.findall(r"alert: (\w+)", RULES.read_text())) - Counter(alert for alert, _ in FAULTS)
+    cases = [*(case(None, changed) for changed in HARMLESS), *(case(alert, changed) for alert, changed in FAULTS)]
+    with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
+        json.dump({"rule_files": [str(RULES)], "tests": cases}, file)
+        file.flush()
+        subprocess.run([promtool, "test", "rules", file.name], check=True)
+
+
+if __name__ == "__main__":
+    main(sys.argv[1])

@@ -1,0 +1,21 @@
+#!/bin/sh
+# Upgrades three masters and a node from a release to this checkout, under load. Needs root.
+# usage: sh tests/manual.sh upgrade [6b337259 | 5ec7ced]      OLD_KNARR=FILE: the `knarr` of an existing build of that release
+# Without OLD_KNARR, the release is built once from this clone's history into .cache/releases.
+set -eu
+cd "$(dirname "$0")/../../.."
+. deploy/lib.sh
+
+case $#:${1:-} in
+1:-h | 1:--help) show_help tests/manual/upgrade/run.sh ;;
+0: | 1:6b337259 | 1:5ec7ced) release=${1:-6b337259} ;;
+*) usage_error tests/manual/upgrade/run.sh "expected 6b337259 or 5ec7ced" ;;
+esac
+[ "$(id -u)" = 0 ] || fail "this test needs root" "run it as root"
+is_built || build_packages
+node_packages
+install_packages sysctl=procps
+build
+local_images
+old=${OLD_KNARR:-$(sh tests/programs/release.sh "$release")}
+exec .venv/bin/python -m tests.manual.upgrade.run "$release" "$old" "$images"

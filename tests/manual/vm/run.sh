@@ -1,0 +1,27 @@
+#!/bin/sh
+# Installs the .deb in a Debian 13 guest, runs workloads, reboots it and cuts its power. Needs root, and idle cores.
+# usage: sh tests/manual.sh vm [PYTEST ARGUMENTS]      -k own, -k cri, -k docker: one runtime
+#        DEB=FILE: test this package instead of building one
+set -eu
+cd "$(dirname "$0")/../../.."
+. deploy/lib.sh
+
+[ "$(id -u)" = 0 ] || fail "building the guest's disk needs root" "run as root"
+install_packages qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap mke2fs=e2fsprogs ssh=openssh-client \
+    systemctl=systemd busybox=busybox-static /usr/share/keyrings/debian-archive-keyring.gpg=debian-archive-keyring
+BUILD_ONLY=1 sh deploy/up.sh
+.venv/bin/python -m pip install --disable-pip-version-check -q -r tests/requirements.txt
+
+if [ -z "${DEB:-}" ]; then
+    rm -rf .cache/vm/dist
+    sh deploy/package.sh --arch amd64 --out .cache/vm/dist
+    DEB=$(ls .cache/vm/dist/*.deb)
+fi
+if [ ! -e .cache/vm/disk.raw ] || [ tests/manual/vm/disk.sh -nt .cache/vm/disk.raw ]; then
+    say "building the guest's disk"
+    sh tests/manual/vm/disk.sh "$PWD/.cache/vm"
+fi
+
+KUBECTL=$(sh tests/programs/kubectl.sh)
+export DEB KUBECTL
+exec .venv/bin/python -m pytest tests/manual/vm/test_guest.py -vv --durations=0 "$@"

@@ -1,0 +1,1 @@
+"""Comparisons with the programs of Kubernetes. tests/run.sh replays what they have recorded."""

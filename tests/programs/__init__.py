@@ -1,1 +1,0 @@
-"""Other people's programs against knarr: see tests/clients.sh."""

@@ -1,0 +1,140 @@
+#!/bin/sh
+# Prints the path of a program that tests compare with or talk to, and first installs it in .cache/programs if it is missing.
+# usage: sh tests/programs/get.sh NAME [VERSION]
+#   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy, kustomize
+#       from conda-forge where micromamba is installed and finds the version; else built from the Go module
+#   e2e.test, ginkgo, agnhost, nonewprivs, sample-apiserver
+#       the conformance suite and the programs in its images; always built from the Go module
+#   metrics-server, coredns
+#       an aggregated API server, and the DNS server of Kubernetes; always built from the Go module
+#   victoria-logs, fluentforward
+#       receivers of logs: VictoriaLogs, and the OpenTelemetry Collector's receiver; always built from the Go module
+#   csi-mock, csi-lib, csi-node-driver-registrar
+#       CSI drivers of Kubernetes and cert-manager, and the sidecar that registers them; always built from the Go module
+#   helm, traefik, argocd, redis-server
+#       the programs of tests/manual.sh clients; only from conda-forge
+#   weed
+#       SeaweedFS, an S3 server; only from conda-forge: its releases are not versions of a Go module
+#   prometheus
+#       only from conda-forge: Debian's build has no discovery in Kubernetes
+#   promtool
+#       from Debian's package, which is only unpacked, in the version that apt has
+# A build takes minutes. micromamba and Go keep downloads and objects in the user's caches, so a second clone is fast.
+set -eu
+cd "$(dirname "$0")/../.."
+. deploy/lib.sh
+
+case $#:${1:-} in
+1:-h | 1:--help) show_help tests/programs/get.sh ;;
+[12]:*) name=$1 ;;
+*) usage_error tests/programs/get.sh "expected the name of a program" ;;
+esac
+
+kubernetes=k8s.io/kubernetes
+conda_package= debian_package=
+case $name in
+etcd) conda_package=etcd go_package=go.etcd.io/etcd/server/v3 ;;
+etcdctl) conda_package=etcd go_package=go.etcd.io/etcd/etcdctl/v3 ;;
+kubectl) conda_package=kubernetes-client go_package=$kubernetes/cmd/$name ;;
+kubelet | kube-proxy) conda_package=kubernetes-node go_package=$kubernetes/cmd/$name ;;
+kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kubernetes-server go_package=$kubernetes/cmd/$name ;;
+kustomize) conda_package=$name go_package=sigs.k8s.io/kustomize/kustomize/v5 ;;
+e2e.test) go_package=$kubernetes/test/e2e ;;
+ginkgo) go_package=github.com/onsi/ginkgo/v2/ginkgo ;;
+agnhost | nonewprivs) go_package=$kubernetes/test/images/$name ;;
+sample-apiserver) go_package=k8s.io/$name ;;
+metrics-server) module=sigs.k8s.io/$name go_package=$module/cmd/$name ;;
+coredns) module=github.com/coredns/coredns go_package=. ;;
+victoria-logs) module=github.com/VictoriaMetrics/VictoriaLogs go_package=$module/app/$name ;;
+fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/receiver/fluentforwardreceiver go_package=. ;;
+csi-mock) go_package=. ;;
+csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
+csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
+helm) conda_package=kubernetes-helm ;;
+argocd) conda_package=argocd-cli ;;
+traefik | redis-server | prometheus) conda_package=$name ;;
+weed) conda_package=seaweedfs ;;
+promtool) debian_package=prometheus ;;
+*) usage_error tests/programs/get.sh "unknown program $name" ;;
+esac
+
+case $name in
+etcd | etcdctl) project=etcd version=${2:-3.6.8} module=$go_package ;;
+kustomize) project=$name version=${2:-5.7.1} module=$go_package ;;
+metrics-server) project=$name version=${2:-0.8.1} ;;
+coredns) project=$name version=${2:-1.12.1} ;;
+victoria-logs) project=$name version=${2:-1.52.2} ;;
+fluentforward) project=$name version=${2:-0.165.1} ;;
+csi-lib) project=$name version=${2:-0.12.0} ;;
+csi-node-driver-registrar) project=$name version=${2:-1.3.1-0.20261123145223-94d9281501c9} ;;
+helm) project=$name version=${2:-4.2.0} ;;
+argocd) project=$name version=${2:-3.4.3} ;;
+traefik) project=$name version=${2:-3.7.1} ;;
+redis-server) project=$name version=${2:-8.8.0} ;;
+prometheus) project=$name version=${2:-2.34.0} ;;
+weed) project=seaweedfs version=${2:-4.18} ;;
+promtool) project=$name version=debian ;;
+*) project=kubernetes version=${2:-1.34.2} ;;
+esac
+conda_version=$version
+# conda-forge lacks some patch releases of Kubernetes, so any of the minor version will do there.
+[ $project != kubernetes ] || conda_version=${version%.*}
+directory=$PWD/.cache/programs/$project-$conda_version
+program=$directory/$name
+
+from_conda_forge() {
+    [ -n "$conda_package" ] && command -v micromamba >/dev/null || return 1
+    environment=$directory/conda/$conda_package
+    [ -x "$environment/bin/$name" ] ||
+        micromamba create -y -q -p "$environment" --override-channels -c conda-forge "$conda_package=$conda_version" \
+            >"$directory/conda.log" 2>&1 || return 1
+    [ -x "$environment/bin/$name" ] && ln -sf "conda/$conda_package/bin/$name" "$program"
+}
+
+from_debian() {
+    [ -n "$debian_package" ] || return 1
+    (cd "$directory" && apt-get -qq -o APT::Sandbox::User=root download "$debian_package" && dpkg-deb -x ./*.deb root && rm ./*.deb) >&2 ||
+        fail "cannot download the package $debian_package" "run this on Debian 12, after apt-get update"
+    ln -sf "root/usr/bin/$name" "$program"
+}
+
+# Kubernetes' go.mod names its libraries as directories. Outside its repository they are modules with their own versions.
+require_kubernetes() {
+    "$go" mod download "$kubernetes@v$version"
+    libraries=$(sed -n "s|^.*\(k8s.io/[a-z-]*\) => ./staging/.*|\1 => \1 v0.${version#1.}|p" \
+        "$("$go" env GOMODCACHE)/$kubernetes@v$version/go.mod")
+    printf '\nrequire %s v%s\n\nreplace (\n%s\n)\n' "$kubernetes" "$version" "$libraries" >>go.mod
+}
+
+from_go_module() {
+    [ -n "${go_package:-}" ] || fail "cannot install $name from conda-forge" "install micromamba, or see $directory/conda.log"
+    say "building $name $version from its Go module"
+    go=$(sh tests/programs/go.sh)
+    mkdir -p "$directory/go/$name"
+    [ "$go_package" != . ] || cp "tests/programs/$name/main.go" "$directory/go/$name"
+    cd "$directory/go/$name"
+    export GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0
+    printf 'module programs\n\ngo 1.24.0\n' >go.mod
+    ldflags='-s -w'
+    [ "$name" != victoria-logs ] || CGO_ENABLED=1 # as in its releases, which compress with the C library
+    if [ $project != kubernetes ]; then
+        printf '\nrequire %s v%s\n' "$module" "$version" >>go.mod
+    else
+        require_kubernetes
+        stamp='-X k8s.io/component-base/version'
+        ldflags="$ldflags $stamp.gitVersion=v$version $stamp.gitMajor=1 $stamp.gitMinor=${conda_version#1.}"
+    fi
+    if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
+    # Nothing measures these programs, and they compile faster without optimization.
+    case $project:$conda_package in kubernetes: | metrics-server: | coredns:) set -- "$@" -gcflags 'all=-N -l -dwarf=false' ;; esac
+    "$go" "$@" -ldflags "$ldflags" -o "$name" "$go_package"
+    mv "$name" "$program"
+}
+
+if [ ! -x "$program" ]; then
+    mkdir -p "$directory"
+    exec 9>"$directory/lock"
+    flock 9 # tests that run in parallel ask at the same time
+    [ -x "$program" ] || from_debian || from_conda_forge || from_go_module >&2
+fi
+echo "$program"

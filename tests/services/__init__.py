@@ -1,5 +1,0 @@
-"""Compares knarr's Services and DNS with kube-proxy and CoreDNS: `sh tests/services.sh`.
-
-`cases.py` has the Services. `drive.py` starts one side among the network namespaces of `hosts.py`. `traffic.py` records
-where connections go, and `queries.py` the responses of DNS. `run.py` compares the sides, except for `kept.py`.
-"""

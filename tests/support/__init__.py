@@ -1,0 +1,1 @@
+"""What tests and benchmarks share: clusters, hosts, other programs, and waiting."""

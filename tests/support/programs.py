@@ -1,0 +1,36 @@
+"""The programs that knarr is compared and tested with. tests/programs/get.sh installs those that are missing."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from functools import cache
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+
+
+@cache
+def program(name: str) -> Path:
+    """A program of Kubernetes or etcd. Raises CalledProcessError if it cannot be installed."""
+    return _printed_path("tests/programs/get.sh", name)
+
+
+@cache
+def go() -> Path:
+    return _printed_path("tests/programs/go.sh")
+
+
+def python_with(name: str, *requirements: str) -> Path:
+    """The interpreter of the virtual environment .cache/NAME, which has these packages."""
+    environment = ROOT / ".cache" / name
+    python = environment / "bin" / "python"
+    if not python.exists():
+        subprocess.run([sys.executable, "-m", "venv", environment], check=True)
+    subprocess.run([python, "-m", "pip", "install", "--disable-pip-version-check", "-q", *requirements], check=True)
+    return python
+
+
+def _printed_path(script: str, *arguments: str) -> Path:
+    done = subprocess.run(["sh", ROOT / script, *arguments], stdout=subprocess.PIPE, text=True, check=True)
+    return Path(done.stdout.strip())
