@@ -16,24 +16,6 @@ from knarr.kits.text.gofmt import quoted
 __all__ = ["REASONS", "OpenError", "StatusError", "cause"]
 
 
-# Reasons of causes that belong to a field, as in `details.causes[].reason`.
-CAUSE_REASONS = (
-    "FieldValueNotFound",
-    "FieldValueRequired",
-    "FieldValueDuplicate",
-    "FieldValueInvalid",
-    "FieldValueTypeInvalid",
-    "FieldValueNotSupported",
-    "FieldValueForbidden",
-    "FieldValueTooLong",
-    "FieldValueTooMany",
-    "InternalError",
-    "UnexpectedServerResponse",
-    "FieldManagerConflict",
-    "ResourceVersionTooLarge",
-)
-
-
 def cause(reason: str, field: str, message: str) -> Object:
     """One cause. field: the path in JSON notation, `spec.containers[0].name`; empty parts are omitted."""
     return {k: v for k, v in (("reason", reason), ("message", message), ("field", field)) if v}

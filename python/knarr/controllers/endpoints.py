@@ -138,35 +138,3 @@ CONTROLLER = Controller(
     reconcile=reconcile,
     extra_rules=({"apiGroups": [""], "resources": ["endpoints/restricted"], "verbs": ["create"]},),
 )
-
-
-def master_endpoints(addresses: list[str], port: int, current: Object | None) -> tuple[Object, Object]:
-    """Endpoints and EndpointSlice of Service default/kubernetes: the masters' own addresses (IPv4 or IPv6, one family),
-    which the server writes itself. current: the existing Endpoints, whose metadata is kept."""
-    family = "IPv6" if addresses and ":" in addresses[0] else "IPv4"
-    metadata: Object = {
-        "name": "kubernetes",
-        "namespace": "default",
-        "labels": {"endpointslice.kubernetes.io/skip-mirror": "true"},
-    }
-    ports = [{"name": "https", "port": port, "protocol": "TCP"}]
-    ordered = sorted(addresses)
-    endpoints: Object = {
-        "apiVersion": "v1",
-        "kind": "Endpoints",
-        "metadata": (current or {}).get("metadata") or metadata,
-        "subsets": [{"addresses": [{"ip": ip} for ip in ordered], "ports": ports}] if ordered else [],
-    }
-    endpoint_slice: Object = {
-        "apiVersion": "discovery.k8s.io/v1",
-        "kind": "EndpointSlice",
-        "metadata": {
-            "name": "kubernetes",
-            "namespace": "default",
-            "labels": {"kubernetes.io/service-name": "kubernetes"},
-        },
-        "addressType": family,
-        "endpoints": [{"addresses": [ip], "conditions": {"ready": True}} for ip in ordered],
-        "ports": ports,
-    }
-    return endpoints, endpoint_slice

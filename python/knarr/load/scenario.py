@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from knarr.client.kubeconfig import nearest
 from knarr.client.protocol import Object
@@ -24,9 +24,6 @@ from knarr.files.own_files import Fields, FileError
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.load.reading import read
 from knarr.values import duration_seconds
-
-if TYPE_CHECKING:
-    from knarr.load.script import Load
 
 SHIPPED: Final = Path(__file__).with_name("scenarios")
 SCALED: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
@@ -157,7 +154,7 @@ class Scenario:
     name: str
     reader: Reader
     steps: tuple[Step, ...] = ()
-    script: Callable[[Load], Awaitable[None]] | None = None
+    script: Callable[[Any], Awaitable[None]] | None = None
     nodes: int = 10
     pod_start: float = 0.5
     renewal: float = 10.0

@@ -5,18 +5,28 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any, Protocol
 
+from knarr.client.http import HttpClient
 from knarr.client.informer import Informer as Follower
 from knarr.client.informer import ObjectSink
+from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError, Object
-
-if TYPE_CHECKING:
-    from knarr.sdk.client import Client
 
 Index = str | Callable[[Any], Any]
 """`spec.nodeName`, or a function that returns an object's key, several of them, or None."""
+
+
+class _Client(Protocol):
+    """What an informer needs of the SDK's client."""
+
+    http: HttpClient
+    _kinds: Kinds
+
+    @property
+    def namespace(self) -> str: ...
 
 
 class Informer:
@@ -24,7 +34,7 @@ class Informer:
 
     def __init__(
         self,
-        client: Client,
+        client: _Client,
         kind: Any,
         namespace: str | None,
         labels: str,
@@ -107,7 +117,7 @@ def _reader(index: Index) -> Callable[[Any], Iterable[Any]]:
 class SyncInformer:
     """An Informer whose event loop runs in its own thread. make: called there."""
 
-    def __init__(self, make: Callable[[], tuple[Client, Informer]]) -> None:
+    def __init__(self, make: Callable[[], tuple[AbstractAsyncContextManager[object], Informer]]) -> None:
         self._make = make
         self._informer: Informer | None = None
         self._failure: BaseException | None = None

@@ -24,15 +24,6 @@ def trim(path: Path) -> None:
         return
 
 
-def last_line(path: Path) -> str:
-    """The last line of a log, for the user who waits for its writer."""
-    try:
-        text = _tail(path, LINE_BYTES_MAX).decode(errors="replace")
-    except OSError:
-        text = ""
-    return text.strip().rpartition("\n")[2].strip() or "its log is empty"
-
-
 def _tail(path: Path, size: int) -> bytes:
     with path.open("rb") as file:
         file.seek(max(0, os.fstat(file.fileno()).st_size - size))
