@@ -142,7 +142,7 @@ def imported(module: tuple[str, ...], code: str) -> Iterator[tuple[str, ...]]:
             yield base + tuple(item.split("::"))
 
 
-@pytest.mark.parametrize("crate", ["knarr-cel", "knarr-machinery", "knarr-schema", "knarr-gateway", "knarr-kinds"])
+@pytest.mark.parametrize("crate", sorted(set(LEVELS) - {"knarr-fuzz"}))
 def test_modules_do_not_import_each_other_in_a_circle(crate: str) -> None:
     """A folder's mod.rs and the files in it may know each other: rules hold rules."""
     known = modules(crate)
@@ -156,12 +156,14 @@ def test_modules_do_not_import_each_other_in_a_circle(crate: str) -> None:
     TopologicalSorter(graph).prepare()  # raises CycleError, which names the circle
 
 
-@pytest.mark.parametrize("package", ["apiserver", "cli", "client", "cluster", "kubectl", "load"])
-def test_python_modules_do_not_import_each_other_in_a_circle(package: str) -> None:
-    """Imports inside functions count, those for the type checker do not."""
-    graph = grimp.build_graph("knarr", exclude_type_checking_imports=True, cache_dir=None)
-    inside = graph.find_descendants(f"knarr.{package}")
-    TopologicalSorter({name: graph.find_modules_directly_imported_by(name) & inside for name in inside}).prepare()
+def test_python_modules_do_not_import_each_other_in_a_circle() -> None:
+    """Imports inside functions count, and so do those for the type checker."""
+    graph = grimp.build_graph("knarr", cache_dir=None)
+    # The released `Client.sync()` returns the class that wraps `Client`.
+    graph.remove_import(importer="knarr.sdk.client", imported="knarr.sdk.sync")
+    # grimp counts an import of the compiled core as one of `knarr`.
+    imports = {name: graph.find_modules_directly_imported_by(name) - {name, "knarr"} for name in graph.modules}
+    TopologicalSorter(imports).prepare()
 
 
 def test_only_named_modules_use_the_standard_librarys_http_clients() -> None:

@@ -8,7 +8,6 @@ from pathlib import Path
 from knarr.kits.system.paths import write_atomic
 
 LOG_BYTES_MAX = 16 << 20
-LINE_BYTES_MAX = 4096
 
 
 def trim(path: Path) -> None:
