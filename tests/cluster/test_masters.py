@@ -168,7 +168,7 @@ def test_a_file_becomes_the_cluster_again(group: Group, tmp_path: Path) -> None:
     assert again.http("GET", "/api/v1/namespaces/default/configmaps", user=None, headers=bearer)[0] == 403
 
 
-def test_the_unit_is_one_and_takes_over(group: Group, tmp_path: Path) -> None:
+def test_systemd_unit_adopts_a_running_cluster(group: Group, tmp_path: Path) -> None:
     first = group.of("m1")
     unit = tmp_path / "knarr.service"
     unit.write_text(run(KNARR, "unit", "--data-dir", first.data_dir).out)

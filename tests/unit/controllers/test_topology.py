@@ -10,7 +10,7 @@ from knarr.controllers import endpointslice
 from knarr.controllers._topology import NoHints, assign
 
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_others import pod, service
+from tests.unit.controllers.test_endpoints import pod, service
 
 THIRDS = dict.fromkeys("abc", 1 / 3)
 
