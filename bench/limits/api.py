@@ -46,15 +46,21 @@ class User:
     token: str = ""
 
 
+def tls_context(user: User) -> ssl.SSLContext:
+    context = ssl.create_default_context(cafile=str(user.pki / "ca.crt"))
+    if not user.token:
+        context.load_cert_chain(user.pki / "admin.crt", user.pki / "admin.key")
+    return context
+
+
 class Session:
     """One connection."""
 
-    def __init__(self, user: User) -> None:
+    def __init__(self, user: User, tls: ssl.SSLContext | None = None) -> None:
         self.user = user
-        context = ssl.create_default_context(cafile=str(user.pki / "ca.crt"))
-        if not user.token:
-            context.load_cert_chain(user.pki / "admin.crt", user.pki / "admin.key")
-        self.connection = http.client.HTTPSConnection(user.address, user.port, context=context, timeout=120)
+        self.connection = http.client.HTTPSConnection(
+            user.address, user.port, context=tls or tls_context(user), timeout=120
+        )
 
     def send(self, request: Request) -> tuple[int, bytes]:
         """The code is 0 if the connection failed."""

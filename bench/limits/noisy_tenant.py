@@ -6,18 +6,20 @@ import itertools
 import os
 import resource
 import socket
+import ssl
 import struct
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import cached_property
 from multiprocessing.synchronize import Event
 from typing import Any
 from urllib.parse import quote
 
 from knarr.kits.system import netns
 
-from bench.limits.api import Object, Request, Session, User, encode, post
+from bench.limits.api import Object, Request, Session, User, encode, post, tls_context
 
 NAMESPACE = "noisy"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
@@ -78,6 +80,10 @@ class Load:
     def __init__(self, user: User, pod_network: str, dns_address: str, stop: Event) -> None:
         self._user, self._pod_network, self._dns_address, self._stop = user, pod_network, dns_address, stop
 
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        return tls_context(self._user)
+
     def run(self, started: Event) -> None:
         """In a process of its own, with a low priority, because a real client has its own processors."""
         os.nice(19)
@@ -98,7 +104,7 @@ class Load:
 
     def _begin(self, stack: ExitStack, path: str) -> None:
         """Send a request, and never read its response."""
-        session = stack.enter_context(closing(Session(self._user)))
+        session = stack.enter_context(closing(Session(self._user, self._tls)))
         with suppress(OSError):  # the server may turn it away
             session.connection.request("GET", path, headers={"Authorization": f"Bearer {self._user.token}"})
 
@@ -109,7 +115,7 @@ class Load:
             self._stop.wait(3)
 
     def _change(self, number: int) -> None:
-        with closing(Session(self._user)) as session:
+        with closing(Session(self._user, self._tls)) as session:
             for name in ("pods/labels", "configmaps/watched", "services/wide-9", "services/wide-999"):
                 session.send(_patch(f"{CORE}/{name}", {"metadata": {"labels": {"n": str(number)}}}))
 

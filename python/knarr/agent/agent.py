@@ -209,8 +209,10 @@ class Agent:
         self._api = NodeApi(config, self.handlers, Access(self._client, config.node_name))
         # What the first list lacks is removed from the node, so it must not come from a master that is behind.
         own, sink = f"spec.nodeName={config.node_name}", ObjectSink(self._pod_changed)
-        self._pods = Informer(self._watch_client, PODS, sink, field_selector=own, consistent=True)
-        self._service_informer = Informer(self._watch_client, SERVICES, self._services, changed_fields=LINKED_FIELDS)
+        self._pods = Informer(self._watch_client, PODS, sink, field_selector=own, consistent=True, paced=True)
+        self._service_informer = Informer(
+            self._watch_client, SERVICES, self._services, changed_fields=LINKED_FIELDS, paced=True
+        )
         return self
 
     async def __aexit__(self, *_: object) -> None:

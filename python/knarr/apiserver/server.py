@@ -24,7 +24,7 @@ from knarr.apiserver.leader_tasks import Leading
 from knarr.apiserver.local import Local
 from knarr.apiserver.metrics import server_metrics
 from knarr.apiserver.quota import MasterQuota, SharedQuota
-from knarr.apiserver.shares import ThreadShares
+from knarr.apiserver.shares import RouteTime, ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
 from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
@@ -128,6 +128,7 @@ class ApiServer:
         self.local = Local(self.machinery.handle, self.plurals, *SELF)
         self._health = HealthChecks(self.gateway)
         self.thread_shares = ThreadShares()
+        self._route_time = RouteTime()
         self._streams: Streams | None = None
         self._streams_lock, self._reload_lock = threading.Lock(), threading.Lock()
         for route in cold:
@@ -367,7 +368,8 @@ class ApiServer:
             try:
                 if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith("/knarr/"):
                     raise StatusError.bad_request("dryRun is not supported")
-                answer = route.handler(self, request)
+                with self._route_time.turn(request.user):
+                    answer = route.handler(self, request)
                 if isinstance(answer, StreamedResponse):
                     return 200, answer.content_type, self._start_stream(request.user, answer), {}
             except StatusError as error:

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from knarr.apiserver.http import User
 from knarr.errors import StatusError
+from knarr.kits.cpu_share import CpuShare
 
 THREADS_PER_USER: Final = 4
+CORES_PER_USER: Final = 0.1
+_UNLIMITED_GROUPS: Final = frozenset({"system:masters", "system:nodes", "system:serviceaccounts:kube-system"})
+_UNLIMITED_USERS: Final = ("system:kube-controller-manager", "system:kube-scheduler")
 _ACCOUNT: Final = "system:serviceaccount:"
 
 
@@ -18,6 +24,24 @@ def share_holder(user: str) -> str:
     """As in the gateway, the ServiceAccounts of a namespace other than kube-system count as one user."""
     shared = user.startswith(_ACCOUNT) and not user.startswith(f"{_ACCOUNT}kube-system:")
     return user.rpartition(":")[0] + ":" if shared else user
+
+
+class RouteTime:
+    """Shares the CPU time of routes. They all need the GIL, so one busy handler slows every step of the others."""
+
+    def __init__(self) -> None:
+        self._share = CpuShare(CORES_PER_USER)
+
+    @contextmanager
+    def turn(self, user: User) -> Iterator[None]:
+        """Block while the user is over its share, and then charge it for the block."""
+        holder = share_holder(user.name)
+        self._share.record_request(holder)
+        is_limited = _UNLIMITED_GROUPS.isdisjoint(user.groups) and user.name not in _UNLIMITED_USERS
+        if is_limited and (delay := self._share.delay(holder)):
+            time.sleep(delay)
+        with self._share.charging(holder):
+            yield
 
 
 class ThreadShares:

@@ -21,13 +21,15 @@ import asyncio
 import json
 import logging
 import random
+import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from knarr.client.errors import ApiError, Expired, TooManyRequests
+from knarr.client.errors import ApiError, Expired, TooManyRequests, of_status
 from knarr.client.http import HttpClient
+from knarr.client.large_events import LargeEvents, decode_header
 from knarr.client.protocol import Client, Object, Resource
 from knarr.kits.tasks import report_member
 
@@ -44,6 +46,7 @@ _SHORT_MAX: Final = 100  # watches in a row
 _LIVED: Final = 5.0  # seconds after which a watch counts as working
 _FAILING: Final = 20.0  # seconds of failures before they are reported; a restart of the server takes less
 _RECOVERED: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
+_ITEMS_START: Final = re.compile(r'\{"kind":"\w+","apiVersion":"[^"]*","metadata":\{[^{}]*\},"items":\[')
 
 
 class Sink(Protocol):
@@ -83,7 +86,9 @@ class Informer:
     paths; one that does not know the parameter sends them all.
 
     While lists or watches keep failing, `error` has the last reason, and so has the health of the supervised task that
-    runs the informer. on_error_change: called when `error` is set or cleared."""
+    runs the informer. on_error_change: called when `error` is set or cleared.
+
+    paced: the events of large objects get a share of time (large_events.py). It needs a sink of this module."""
 
     def __init__(
         self,
@@ -101,7 +106,11 @@ class Informer:
         consistent: bool = False,
         changed_fields: Sequence[str] = (),
         on_error_change: Callable[[], object] = lambda: None,
+        paced: bool = False,
     ) -> None:
+        if paced and not isinstance(sink, _ParsingSink):
+            raise TypeError("a paced informer needs an ObjectSink or a VersionSink")
+        self._large_events = sink.enable_pacing() if paced and isinstance(sink, _ParsingSink) else None
         self.error: ApiError | None = None
         self._on_error_change = on_error_change
         self._failing_since: float | None = None
@@ -125,9 +134,13 @@ class Informer:
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
+        if self._large_events:
+            self._large_events.resume()
         try:
             await self._run()
         finally:
+            if self._large_events:
+                self._large_events.pause()
             self._report(None)
 
     async def _run(self) -> None:
@@ -243,6 +256,11 @@ class _ParsingSink(ABC):
         self._decoder = json.JSONDecoder(object_hook=None if objects is dict else objects)
         self._seen: set[tuple[str, str]] = set()
         self._rest = bytearray()
+        self._large_events: LargeEvents | None = None
+
+    def enable_pacing(self) -> LargeEvents:
+        self._large_events = LargeEvents(self._apply_line)
+        return self._large_events
 
     @abstractmethod
     def _put(self, item: Object) -> None: ...
@@ -252,40 +270,66 @@ class _ParsingSink(ABC):
 
     def begin(self) -> None:
         self._seen = set()
+        if self._large_events:
+            self._large_events.clear()
 
     def page(self, body: bytes) -> tuple[str, str]:
-        answer: dict[str, Any] = self._decoder.decode(body.decode())
-        kind, api_version = str(answer.get("kind", "")).removesuffix("List"), answer.get("apiVersion", "")
-        for item in answer.get("items") or []:
+        text = body.decode()
+        start = _ITEMS_START.match(text)
+        page: dict[str, Any] = self._decoder.decode(start[0] + "]}" if start else text)
+        kind, api_version = str(page.get("kind", "")).removesuffix("List"), page.get("apiVersion", "")
+        for item in self._decode_items(text, start.end()) if start else page.get("items") or ():
             item.setdefault("kind", kind)
             item.setdefault("apiVersion", api_version)
             self._seen.add(_key(item))
             self._put(item)
-        meta = answer.get("metadata") or {}
+        meta = page.get("metadata") or {}
         return str(meta.get("resourceVersion") or ""), str(meta.get("continue") or "")
+
+    def _decode_items(self, text: str, offset: int) -> Iterator[Object]:
+        """Decode one item at a time, because a decoded page can take twenty times its size."""
+        while text[offset] != "]":
+            if text[offset] in ", \t\r\n":
+                offset += 1
+            else:
+                item, offset = self._decoder.raw_decode(text, offset)
+                yield item
 
     def reset(self) -> None:
         self._rest = bytearray()
 
     def chunk(self, body: bytes) -> str:
-        from knarr.client.errors import of_status
-
         self._rest += body
         if b"\n" not in body:  # a large object comes in many chunks
             return ""
         *lines, self._rest = self._rest.split(b"\n")
         revision = ""
-        for line in filter(None, lines):
-            event = self._decoder.decode(line.decode())
-            item = event["object"]
-            if event["type"] == "ERROR":
-                raise of_status(item)
-            revision = item["metadata"]["resourceVersion"]
-            if event["type"] == "DELETED":
-                self._drop(_key(item), item)
-            elif event["type"] != "BOOKMARK":
-                self._put(item)
+        for line in map(bytes, filter(None, lines)):
+            if self._large_events is None or (event := decode_header(line)) is None:
+                event = self._apply_line(line)
+            elif event["type"] == "DELETED":
+                self._apply(event)
+            else:
+                self._large_events.put(*_key(event["object"]), line)
+            revision = event["object"]["metadata"]["resourceVersion"]
         return revision
+
+    def _apply_line(self, line: bytes) -> Object:
+        event: Object = self._decoder.decode(line.decode())
+        if event["type"] == "ERROR":
+            raise of_status(event["object"])
+        if event["type"] != "BOOKMARK":
+            self._apply(event)
+        return event
+
+    def _apply(self, event: Object) -> None:
+        item = event["object"]
+        if self._large_events:
+            self._large_events.discard(*_key(item))
+        if event["type"] == "DELETED":
+            self._drop(_key(item), item)
+        else:
+            self._put(item)
 
 
 class ObjectSink(_ParsingSink):

@@ -69,6 +69,7 @@ class Watch:
             field_selector=field_selector,
             changed_fields=changed_fields,
             on_error_change=changed.set,
+            paced=True,
         )
 
     async def wait_listed(self) -> None:

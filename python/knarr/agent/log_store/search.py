@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Iterator
 from typing import TYPE_CHECKING
 
+from knarr.kits.cpu_share import CpuShare
 from knarr.logs.query import LogQuery
 
 from .collector import LogCollector
@@ -25,6 +26,7 @@ NAMESPACE_SEARCHES_MAX = 64
 """Of both kinds. A node does not know who searches, but a master has authorized that user for the namespace."""
 THREADS = 2
 """The searches in one namespace share one of them. Those in all namespaces or in knarr's own logs have one more."""
+NAMESPACE_CORES = 0.2
 FOLLOW_SECONDS = 0.25
 KEEP_ALIVE_SECONDS = 1.0
 
@@ -37,6 +39,7 @@ class LogSearches:
     def __init__(self, collector: LogCollector, node: str) -> None:
         self._collector, self._node = collector, node
         self._threads = NamespaceThreads(THREADS, "log-search")
+        self._cpu = CpuShare(NAMESPACE_CORES)
         self._reading = asyncio.Semaphore(SEARCHES_MAX)
         self._open: Counter[str] = Counter()
 
@@ -47,6 +50,7 @@ class LogSearches:
         if self._open[query.namespace] >= NAMESPACE_SEARCHES_MAX:
             where = f"the namespace {query.namespace}" if query.namespace else "all namespaces"
             raise TooManySearches(f"this node has too many log searches in {where}")
+        self._cpu.record_request(query.namespace)
         store = self._collector.store
         return self._without_store() if store is None else self._records(store, query)
 
@@ -76,6 +80,11 @@ class LogSearches:
     async def _records(self, store: LogStore, query: LogQuery) -> AsyncIterator[bytes]:
         steps, has_turn, sent_at = self._steps(store, query), False, time.monotonic()
         step = None
+
+        def read_next() -> tuple[bytes, bool] | None:
+            with self._cpu.charging(query.namespace):
+                return next(steps, None)
+
         self._open[query.namespace] += 1
         try:
             while not has_turn:
@@ -85,7 +94,11 @@ class LogSearches:
                 except TimeoutError:
                     yield b"\n"
             while True:
-                step = self._threads.submit_for(query.namespace, lambda: next(steps, None))
+                resume_at = time.monotonic() + (self._cpu.delay(query.namespace) if query.namespace else 0)
+                while (delay := resume_at - time.monotonic()) > 0:
+                    await asyncio.sleep(min(delay, KEEP_ALIVE_SECONDS))
+                    yield b"\n"
+                step = self._threads.submit_for(query.namespace, read_next)
                 reading = asyncio.wrap_future(step)
                 while not (await asyncio.wait((reading,), timeout=KEEP_ALIVE_SECONDS))[0]:
                     yield b"\n"

@@ -120,6 +120,7 @@ class Enforcer:
             lambda key: self._state.remove_pod((*key, name)),
             namespace=scope.namespace,
             label_selector=scope.labels,
+            field_selector="status.podIP!=",
             changed_fields=POD_FIELDS,
         )
 
