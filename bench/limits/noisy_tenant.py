@@ -74,6 +74,14 @@ def take_api_port(session: Session) -> None:
     session.require(_patch(path, {"spec": {"ports": [{"port": session.user.port}]}}))
 
 
+def _lower_priority() -> None:
+    """With autogroups, the kernel divides the CPU among sessions first, and a nice value counts only within one."""
+    os.nice(19)
+    os.setsid()
+    with suppress(FileNotFoundError), open("/proc/self/autogroup", "w") as group:
+        group.write("19")
+
+
 class Load:
     """What the tenant keeps doing. pod_network: the file of its pod's network namespace."""
 
@@ -86,13 +94,13 @@ class Load:
 
     def run(self, started: Event) -> None:
         """In a process of its own, with a low priority, because a real client has its own processors."""
-        os.nice(19)
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
         cases = (self._change, self._search, self._read_metrics, self._hold_connections, self._resolve)
         with ExitStack() as watches, ThreadPoolExecutor(len(cases)) as threads:
             for number in range(2000):
                 segments = 30_000 if number % 10 == 0 else 6
                 self._begin(watches, f"{CORE}/configmaps?watch=1&changedFields={'a.' * segments}f{number}")
+            _lower_priority()
             started.set()
             list(threads.map(self._repeat, cases))
 

@@ -14,6 +14,7 @@ from knarr.client.events import Event
 from knarr.client.informer import VersionSink
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, describe_error
+from knarr.network.copy_limits import CopyLimit
 from knarr.network.pacing import Alarm, Pacer, run_in_turns
 from knarr.network.services import Key
 from knarr.network.values import Warn
@@ -21,6 +22,7 @@ from knarr.network.values import Warn
 log = logging.getLogger("knarr.network")
 
 REASON = "NetworkConfigIgnored"
+TOO_LARGE = "it gets or allows no traffic until it changes: its namespace has too much data of this kind for the node"
 WARNINGS_PER_EVENT = 3
 REJECTED_SECONDS_MAX = 10.0
 """Masters that have just come back may reject a watch for a moment."""
@@ -50,7 +52,9 @@ class Watch:
         field_selector: str = "",
         changed_fields: Sequence[str] = (),
         pacer: Pacer | None = None,
+        limit: CopyLimit | None = None,
     ) -> None:
+        self._limit = limit
         self._pacer = pacer or Pacer()
         self._alarm = Alarm(self._pacer, self._resume)
         self._delayed: dict[str, OrderedDict[Key, bytes]] = {}
@@ -138,7 +142,11 @@ class Watch:
     def _handle(self, key: Key, item: Object | None) -> None:
         warnings: list[str] = []
         try:
-            result = self._remove(key) if item is None else self._put(item, warnings.append)
+            kept = item
+            if self._limit is not None and not self._limit.admit(key, item) and item is not None:
+                kept = self._limit.fallback(item)
+                warnings.append(TOO_LARGE)
+            result = self._remove(key) if kept is None else self._put(kept, warnings.append)
         except Exception as error:
             log.exception("could not read an object: kind=%s key=%s", self.informer.resource.kind, key)
             warnings, result = [f"this version is ignored: {describe_error(error)}"], None

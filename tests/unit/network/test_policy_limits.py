@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 from knarr.client.resources import NETWORK_POLICIES
 from knarr.kits.tasks import Latch
+from knarr.network.copy_limits import CopyLimit, deny_all, policy_fields
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
 from knarr.network.policy.peer_watches import COPIES_MAX, PeerWatches
 from knarr.network.policy.policy_state import State
@@ -47,12 +48,41 @@ def allowed_counts(state: State) -> list[int]:
     "limit", ["policy_state.NAMESPACE_RULES_MAX", "policy_state.NAMESPACE_SETS_MAX", "peer_sets.MEMBERS_MAX"]
 )
 def test_a_policy_beyond_its_namespaces_share_allows_nothing(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(f"knarr.network.{limit}", 30)
+    monkeypatch.setattr(f"knarr.network.policy.{limit}", 30)
     state = two_tenants(allowing("first", "a", 20), allowing("second", "a", 25), allowing("first", "b", 30))
     assert allowed_counts(state) == [20, 30] and state.problems.keys() == {("a", "second")}
     state.remove_policy(("a", "first"))
     state.settle()
     assert allowed_counts(state) == [25, 30] and not state.problems
+
+
+def test_a_full_node_gives_each_namespace_its_minimum_until_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("knarr.network.policy.policy_state.NODE_RULES_MAX", 30)
+    monkeypatch.setattr("knarr.network.policy.policy_state.NAMESPACE_RULES_MIN", 5)
+    state = two_tenants(allowing("first", "a", 30))
+    state.put_policy(allowing("first", "b", 5))
+    state.put_policy(allowing("second", "b", 10))
+    state.settle()
+    assert allowed_counts(state) == [30, 5]
+    state.put_policy(allowing("first", "a", 1))
+    state.settle()
+    state.settle()
+    assert allowed_counts(state) == [1, 15]
+
+
+def test_a_policy_that_is_too_large_to_keep_still_isolates_its_pods(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("MAX", "MIN"):
+        monkeypatch.setattr(f"knarr.network.copy_limits.NAMESPACE_BYTES_{name}", 1000)
+    state, record, limit = two_tenants(), Mock(), CopyLimit(policy_fields, deny_all)
+    watch = Watch(Mock(), NETWORK_POLICIES, record, Latch(), state.put_policy, state.remove_policy, limit=limit)
+    for version, (selectors, allowed) in enumerate([(3, 3), (100, 0), (4, 4)]):
+        items = [allowing("k", "a", selectors), allowing("k", "b", 2)]
+        for each in items:
+            each["metadata"]["resourceVersion"] = str(version)
+        watch.sink.page(json.dumps({"items": items}).encode())
+        state.settle()
+        assert allowed_counts(state) == [allowed, 2]
+    assert record.call_count == 1
 
 
 def test_sets_that_grow_with_new_pods_stay_within_the_share(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -52,6 +52,18 @@ def test_a_namespace_beyond_its_share_loses_only_its_newest_services(monkeypatch
     assert not state.problems
 
 
+def test_a_full_node_gives_each_namespace_its_minimum_until_there_is_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service_state, "NAMESPACE_ENTRIES_MIN", 20)
+    state = State("here", entries_max=120)
+    for namespace, ports in (("a", 55), ("b", 45), ("c", 5)):
+        put(state, namespace, 1, ports)
+        state.settle(None)
+    assert state.problems.keys() == {("b", "1")} and "120 entries that fit on here" in state.problems["b", "1"]
+    state.remove_service(("a", "1"))
+    state.settle(None)
+    assert not state.problems
+
+
 def test_a_namespace_has_a_share_of_the_health_check_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service_state, "NAMESPACE_HEALTH_PORTS_MAX", 1)
     state = State("here")

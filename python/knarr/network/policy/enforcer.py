@@ -16,6 +16,7 @@ from knarr.client.resources import NAMESPACES, NETWORK_POLICIES, PODS
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Backoff, Latch
 from knarr.network.attachments import LocalPods
+from knarr.network.copy_limits import CopyLimit, deny_all, peer_fields, policy_fields
 from knarr.network.elements import Elements
 from knarr.network.linux import kernel
 from knarr.network.nft import HINT, Nft, PolicyTable
@@ -66,7 +67,14 @@ class Enforcer:
         self._client, self._record, self._own_network = client, record, own_network
         self._has_applied = False
         self.policies = Watch(
-            client, NETWORK_POLICIES, record, changed, state.put_policy, state.remove_policy, pacer=Pacer()
+            client,
+            NETWORK_POLICIES,
+            record,
+            changed,
+            state.put_policy,
+            state.remove_policy,
+            pacer=Pacer(),
+            limit=CopyLimit(policy_fields, deny_all),
         )
         self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
         own = f"spec.nodeName={node}"
@@ -121,6 +129,7 @@ class Enforcer:
             namespace=scope.namespace,
             label_selector=scope.labels,
             field_selector="status.podIP!=",
+            limit=CopyLimit(peer_fields),
             changed_fields=POD_FIELDS,
         )
 

@@ -34,6 +34,8 @@ from knarr.network.values import Warn, ignore
 NAMESPACE_RULES_MAX = 10_000
 """Each combination of policies has a chain, and a policy counts once for each that it is in. Those that apply to all
 isolated pods of the namespace have one common chain, to which the others lead."""
+NODE_RULES_MAX, NAMESPACE_RULES_MIN = 100_000, 1_000
+"""A namespace gets the minimum even on a full node."""
 NAMESPACE_SETS_MAX = 1_000
 WATCH_CPU_SECONDS = 0.02
 """What a namespace is charged for the list that begins a new watch."""
@@ -48,7 +50,9 @@ class _Applied:
     """What one namespace has on this node. problems: by the name of a policy."""
 
     sets: set[Selected | Port] = field(default_factory=set)
+    rules: int = 0
     members: int = 0
+    waits_for_room: bool = False
     chains: set[Chain] = field(default_factory=set)
     scopes: set[Scope] = field(default_factory=set)
     isolated: set[str] = field(default_factory=set)
@@ -248,20 +252,26 @@ class State:
         self._sets.keep_only(namespace, applied.sets)
         self.desired.put((namespace,), made)
         self._applied.pop(namespace, None)
+        if applied.rules < before.rules:
+            self.dirty.update(other for other, each in self._applied.items() if each.waits_for_room)
         if groups:
             self._applied[namespace] = applied
 
     def _admit(self, namespace: str, policies: dict[str, Policy], groups: Groups) -> Generator[None, None, _Applied]:
         """Find out which policies fit into the namespace's share, and fill their sets."""
         uses = Counter((name, direction) for direction, names in groups for name in names)
-        applied, rules, weight, members = _Applied(), 0, 0, 0
+        applied, weight, members = _Applied(), 0, 0
+        held = self._applied.get(namespace, applied).rules
+        room = max(NODE_RULES_MAX - sum(each.rules for each in self._applied.values()), 0) + held
         for name, policy in policies.items():
             used = [(each, count) for direction, each in policy.rules.items() if (count := uses[name, direction])]
             more_rules = sum(each.size * count for each, count in used)
             new = {source for each, _ in used for source in each.sets} - applied.sets
             more_weight, excess = sum(each.weight for each in new), ""
-            if rules + more_rules > NAMESPACE_RULES_MAX:
+            if applied.rules + more_rules > NAMESPACE_RULES_MAX:
                 excess = f"need more than {NAMESPACE_RULES_MAX} rules"
+            elif applied.rules + more_rules > max(room, NAMESPACE_RULES_MIN):
+                excess, applied.waits_for_room = f"and the others need more than {NODE_RULES_MAX} rules", True
             elif weight + more_weight > NAMESPACE_SETS_MAX:
                 excess = f"have more than {NAMESPACE_SETS_MAX} selectors and named ports"
             for source in () if excess else new:
@@ -273,7 +283,9 @@ class State:
             if excess:
                 applied.problems[name] = f"this policy allows nothing on {self.node}: those of its namespace {excess}"
             else:
-                rules, weight, applied.members = rules + more_rules, weight + more_weight, members
+                weight += more_weight
+                applied.rules += more_rules
+                applied.members = members
                 applied.sets |= new
             yield
         return applied

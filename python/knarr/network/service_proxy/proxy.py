@@ -16,7 +16,9 @@ from typing import Any
 from knarr.client import Client
 from knarr.client.resources import ENDPOINT_SLICES, NAMESPACES, SERVICES
 from knarr.kits.objects import Object
+from knarr.kits.system.memory_limit import memory_limit
 from knarr.kits.tasks import Latch
+from knarr.network.copy_limits import CopyLimit, service_fields, slice_fields
 from knarr.network.nft import HINT, ServiceTable
 from knarr.network.pacing import Alarm, Pacer, run_in_turns
 from knarr.network.pod_routes.pod_ranges import networks
@@ -24,6 +26,7 @@ from knarr.network.reconcile import reconcile
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_eligible
 from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.metrics import SyncTimer
+from knarr.network.service_proxy.service_limits import node_entries_max
 from knarr.network.service_proxy.service_state import Names, State
 from knarr.network.services import Key, addresses_of
 from knarr.network.values import Warn, ignore
@@ -60,17 +63,31 @@ class Proxy:
         self._own_node = own_node
         self.table = table
         self.names = names
-        self.state = state = State(node, answered_here, self._scanner.reserved)
+        self.state = state = State(node, answered_here, self._scanner.reserved, node_entries_max(memory_limit()))
         self._timer = SyncTimer()
         self.synced = asyncio.Event()
         self.changed = Latch()
         self.pacer = Pacer()
         self._alarm = Alarm(self.pacer, self.changed.set)
         self.services = Watch(
-            client, SERVICES, record, self.changed, state.put_service, state.remove_service, pacer=Pacer()
+            client,
+            SERVICES,
+            record,
+            self.changed,
+            state.put_service,
+            state.remove_service,
+            pacer=Pacer(),
+            limit=CopyLimit(service_fields),
         )
         self.slices = Watch(
-            client, ENDPOINT_SLICES, record, self.changed, self._put_slice, self._remove_slice, pacer=Pacer()
+            client,
+            ENDPOINT_SLICES,
+            record,
+            self.changed,
+            self._put_slice,
+            self._remove_slice,
+            pacer=Pacer(),
+            limit=CopyLimit(slice_fields),
         )
         self._informers = [self.services.informer, self.slices.informer]
         if names:

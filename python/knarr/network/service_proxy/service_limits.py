@@ -5,6 +5,7 @@ The unit is an entry: about one element of nftables. A Service beyond its limit 
 
 from __future__ import annotations
 
+import sys
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -12,6 +13,10 @@ from knarr.network.services import Backends, Endpoint, Key, Service, Slice
 
 ENTRIES_MAX = 30_000
 NAMESPACE_ENTRIES_MAX = 200_000
+NAMESPACE_ENTRIES_MIN = 2_000
+"""A namespace gets this many even on a full node."""
+ENTRY_BYTES = 3_000
+"""The memory of an entry while the whole table loads."""
 NAMESPACE_HEALTH_PORTS_MAX = 500
 CHAIN_ENTRIES = 80
 """For the chains of session affinity or of source ranges, which a Service may not share with any other."""
@@ -19,6 +24,11 @@ RANGE_ENTRIES = 2
 DNS_PORTS_PER_ENTRY = 8
 ENDPOINTS_MIN = 10
 """External addresses are left out before a Service gets fewer endpoints than this."""
+
+
+def node_entries_max(memory_bytes: int) -> int:
+    """The entries of all namespaces may take half the memory. One namespace alone never fills a node."""
+    return max(memory_bytes // 2 // ENTRY_BYTES, NAMESPACE_ENTRIES_MAX * 3 // 2)
 
 
 class Fitted(NamedTuple):
@@ -111,23 +121,31 @@ def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: in
 
 
 class Shares:
-    """Divides each namespace's share among its Services. One that has a part keeps it, and the others wait in line."""
+    """Divides each namespace's share among its Services. One that has a part keeps it, and the others wait in line.
 
-    def __init__(self, size: int) -> None:
-        self._size = size
+    Once all namespaces together hold `total`, each can still grow to `minimum`.
+    """
+
+    def __init__(self, size: int, total: int = sys.maxsize, minimum: int = 0) -> None:
+        self._size, self._free, self._minimum = size, total, minimum
         self._held: dict[Key, int] = {}
         self._used: dict[str, int] = {}
         self._waiting: dict[str, dict[Key, int]] = {}
         """With what was available to each when it last asked."""
 
     def available(self, key: Key) -> int:
-        held = self._held.get(key, 0)
-        return max(self._size - self._used.get(key[0], 0), 0) + held
+        used = self._used.get(key[0], 0)
+        return min(self._size - used, max(self._free, self._minimum - used, 0)) + self._held.get(key, 0)
+
+    def is_limited_by_total(self, namespace: str) -> bool:
+        return self._free < self._size - self._used.get(namespace, 0)
 
     def hold(self, key: Key, amount: int, wants_more: bool = False) -> list[Key]:
-        """Returns the Service that should ask again now, if there is one."""
+        """Returns the waiting Services that should ask again now."""
         namespace, available = key[0], self.available(key)
         amount = min(amount, available)
+        freed = self._held.get(key, 0) - amount
+        self._free += freed
         if used := self._used.pop(namespace, 0) - self._held.pop(key, 0) + amount:
             self._used[namespace] = used
         if amount:
@@ -137,8 +155,8 @@ class Shares:
             waiting[key] = available
         else:
             waiting.pop(key, None)
-        if not waiting:
-            return []
-        self._waiting[namespace] = waiting
-        first = next(iter(waiting))
-        return [first] if self.available(first) > waiting[first] else []
+        if waiting:
+            self._waiting[namespace] = waiting
+        queues = self._waiting.values() if freed > 0 else [waiting]
+        heads = (next(iter(queue.items())) for queue in queues if queue)
+        return [first for first, offered in heads if self.available(first) > offered]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import sys
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
@@ -19,6 +20,7 @@ from knarr.network.service_proxy.port_owners import Host, Port, PortOwners, deni
 from knarr.network.service_proxy.service_limits import (
     ENTRIES_MAX,
     NAMESPACE_ENTRIES_MAX,
+    NAMESPACE_ENTRIES_MIN,
     NAMESPACE_HEALTH_PORTS_MAX,
     Shares,
     fit,
@@ -52,6 +54,7 @@ class State:
     node: str
     answered_here: frozenset[str] = frozenset()
     reserved: frozenset[Port] = frozenset()
+    entries_max: int = sys.maxsize
     services: dict[Key, Service] = field(default_factory=dict)
     backends: dict[Key, Backends] = field(default_factory=dict)
     slices: dict[Key, Slice] = field(default_factory=dict)
@@ -66,11 +69,12 @@ class State:
     desired: Desired = field(default_factory=Desired)
     zone: str = ""
     pod_ranges: list[IPv4Network] = field(default_factory=list)
-    _entries: Shares = field(default_factory=lambda: Shares(NAMESPACE_ENTRIES_MAX))
+    _entries: Shares = field(init=False)
     _health_ports: Shares = field(default_factory=lambda: Shares(NAMESPACE_HEALTH_PORTS_MAX))
     _owners: PortOwners = field(init=False)
 
     def __post_init__(self) -> None:
+        self._entries = Shares(NAMESPACE_ENTRIES_MAX, self.entries_max, NAMESPACE_ENTRIES_MIN)
         self._owners = PortOwners(self.node, self.reserved)
 
     def set_zone(self, zone: str) -> None:
@@ -244,6 +248,8 @@ class State:
         if fitted.omitted:
             own = f"its addresses, ports and endpoints multiply to more than {ENTRIES_MAX} entries"
             shared = f"the Services of its namespace need more than {NAMESPACE_ENTRIES_MAX} entries"
+            if self._entries.is_limited_by_total(service.namespace):
+                shared = f"all Services need more than the {self.entries_max} entries that fit on {self.node}"
             why = own if fitted.needed > ENTRIES_MAX else shared
             warn(f"some of its {' and '.join(fitted.omitted)} are ignored: {why}")
         return fitted.service, fitted.backends

@@ -1,0 +1,61 @@
+"""Limits the size of the objects of which a node keeps parsed copies. Each watch has a share for each namespace."""
+
+from __future__ import annotations
+
+import marshal
+from collections.abc import Callable
+from typing import Any
+
+from knarr.kits.objects import Object
+from knarr.kits.shares import FairAmounts
+from knarr.network.services import Key, source_ranges
+
+NAMESPACE_BYTES_MAX = 32 << 20
+"""Enough for about 150,000 endpoints."""
+NAMESPACE_BYTES_MIN = 1 << 20
+SHARES = 4
+SELECTOR_BYTES_MAX = 1024
+
+
+class CopyLimit:
+    """fields: returns the parts of an object that the node keeps.
+    fallback: returns a small replacement for an object that does not fit, or None to treat it as deleted.
+    """
+
+    def __init__(
+        self, fields: Callable[[Object], list[Any]], fallback: Callable[[Object], Object | None] = lambda _: None
+    ) -> None:
+        self._fields, self.fallback = fields, fallback
+        self._bytes = FairAmounts(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)
+
+    def admit(self, key: Key, item: Object | None) -> bool:
+        """Count the new version of an object instead of its old one. Returns False if it does not fit."""
+        fits = self._bytes.request(*key, 0 if item is None else len(marshal.dumps(self._fields(item))))
+        if not fits:
+            self._bytes.set(*key, 0)
+        return fits
+
+
+def service_fields(service: Object) -> list[Any]:
+    return [service.get("spec"), service.get("status"), source_ranges(service)]
+
+
+def slice_fields(item: Object) -> list[Any]:
+    return [item.get("ports"), item.get("endpoints")]
+
+
+def policy_fields(policy: Object) -> list[Any]:
+    return [policy.get("spec")]
+
+
+def peer_fields(pod: Object) -> list[Any]:
+    spec = pod.get("spec") or {}
+    containers = (*(spec.get("containers") or ()), *(spec.get("initContainers") or ()))
+    return [pod["metadata"].get("labels"), *(each.get("ports") for each in containers)]
+
+
+def deny_all(policy: Object) -> Object:
+    """The policy without its rules. If its selector is large too, it isolates all pods of its namespace."""
+    spec = policy["spec"]
+    selector = spec.get("podSelector") if len(marshal.dumps(spec.get("podSelector"))) <= SELECTOR_BYTES_MAX else {}
+    return policy | {"spec": {"podSelector": selector, "policyTypes": spec.get("policyTypes")}}
