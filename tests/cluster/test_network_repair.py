@@ -15,9 +15,9 @@ import pytest
 from knarr.agent import AgentConfig
 from knarr.kits.system import netns
 from knarr.network import claim, firewall
-from knarr.network.attachments import attachment_of
+from knarr.network.attachments import parse_attachment
 from knarr.network.dns import LISTEN_PORTS, ClusterDns
-from knarr.network.elements import Desired, Elements, elements_of
+from knarr.network.elements import DesiredState, Elements, service_elements
 from knarr.network.host_ports import HostPorts
 from knarr.network.nft import Nft, NftError, PolicyTable, ServiceTable, probe
 from knarr.network.pod_routes.link_monitor import LinkMonitor
@@ -58,7 +58,7 @@ def shell(script: str) -> str:
     ],
 )
 def test_a_changed_table_is_restored(nft: Nft, damage: str) -> None:
-    table, desired = ServiceTable(nft, PODS), elements_of(WEB, BACKENDS, {})
+    table, desired = ServiceTable(nft, PODS), service_elements(WEB, BACKENDS, {})
     table.apply(desired)
     before = shell("nft list ruleset")
     shell(f"nft '{damage}'")
@@ -67,13 +67,13 @@ def test_a_changed_table_is_restored(nft: Nft, damage: str) -> None:
 
 
 def test_a_table_that_gets_only_differences_is_loaded_whole_after_a_flush_or_an_error(nft: Nft) -> None:
-    table, desired = ServiceTable(nft, PODS), Desired()
+    table, desired = ServiceTable(nft, PODS), DesiredState()
 
     def follow(owner: str, part: Elements) -> int:
         desired.put((owner,), part)
         return asyncio.run(table.follow(desired))
 
-    whole = follow("web", elements_of(WEB, BACKENDS, {}))
+    whole = follow("web", service_elements(WEB, BACKENDS, {}))
     assert follow("other", Elements({"addresses": {"10.96.0.6": ""}})) == 1
     shell("nft flush ruleset")
     assert follow("other", Elements({"addresses": {"10.96.0.7": ""}})) == whole + 1
@@ -88,7 +88,7 @@ def test_a_table_that_gets_only_differences_is_loaded_whole_after_a_flush_or_an_
 
 def test_changes_of_other_tables_cause_no_reload(nft: Nft, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("knarr.network.linux.nft_monitor.QUEUE_BYTES", 4096)  # so that our own changes overflow it
-    table, desired = ServiceTable(nft, PODS), elements_of(WEB, BACKENDS, {})
+    table, desired = ServiceTable(nft, PODS), service_elements(WEB, BACKENDS, {})
     assert table.apply(desired) > 0
     shell("nft add table inet knarr")
     PolicyTable(nft, PODS).apply(Elements({"pods_a": {f"10.244.0.{n}": "" for n in range(250)}}))
@@ -126,7 +126,7 @@ def test_a_check_of_links_is_repeated_only_after_a_failure_or_a_change() -> None
 
 
 def test_a_packet_to_a_service_keeps_its_mark(nft: Nft) -> None:
-    ServiceTable(nft, PODS).apply(elements_of(WEB, BACKENDS, {}))
+    ServiceTable(nft, PODS).apply(service_elements(WEB, BACKENDS, {}))
     nft.run("table ip vpn { chain c { type filter hook input priority 0; tcp dport 8080 mark != 0x80001 counter; }; }")
     with socket.create_server(("192.0.2.1", 8080)), socket.socket() as client:
         client.setsockopt(socket.SOL_SOCKET, socket.SO_MARK, 0x80001)
@@ -167,7 +167,7 @@ def test_firewall_rules_go_between_the_operators_rules_and_the_default(nft: Nft,
         firewall.repair(nft, desired, PODS)
         targets = [rule.split(" -j ")[1].split()[0] for rule in shell("iptables -S FORWARD").splitlines()[1:]]
         assert targets == ["DROP", *["ACCEPT"] * len(desired["FORWARD"]), *last]
-        assert firewall.changes(shell("iptables -S"), desired) == []
+        assert firewall.plan_commands(shell("iptables -S"), desired) == []
     firewall.remove()
     assert shell("iptables -S") == before
 
@@ -225,7 +225,7 @@ def test_other_nodes_reach_dns_at_the_network_address_of_the_pod_range(nft: Nft,
 def node_port_to(address: str, protocol: str) -> Elements:
     service = Service("d", "web", cluster_addresses=("10.96.0.5",), ports=(ServicePort("", protocol, 80, 30080),))
     endpoints = Slice("d", "a", "web", 4, (("", protocol, 8080),), (Endpoint(address),))
-    return elements_of(service, Backends({"a": endpoints}), {})
+    return service_elements(service, Backends({"a": endpoints}), {})
 
 
 def test_a_udp_flow_that_began_without_masquerading_gets_it(nft: Nft) -> None:
@@ -276,7 +276,9 @@ def test_each_flushed_chain_of_a_host_port_is_restored(
         "interfaces": [{"name": "eth0", "mac": "", "sandbox": "/unused"}] * 3,
         "ips": [{"version": "4", "interface": 2, "address": "192.0.2.2/24", "gateway": "192.0.2.1"}],
     }
-    pod = attachment_of("abc", {"result": result, "ports": [{"hostPort": 81, "containerPort": 80, "protocol": "tcp"}]})
+    pod = parse_attachment(
+        "abc", {"result": result, "ports": [{"hostPort": 81, "containerPort": 80, "protocol": "tcp"}]}
+    )
     ports = HostPorts("knarr0", AgentConfig.cni_bin_dirs)
     ports.repair([pod])
     before = shell("iptables -t nat -S")

@@ -52,17 +52,17 @@ def test_docker_lets_pods_through() -> None:
         return subprocess.run(["iptables", *command], check=True, capture_output=True, text=True).stdout
 
     with netns.empty():
-        docker.let_through("10.244.0.0/16")
+        docker.allow_pod_traffic("10.244.0.0/16")
         assert "knarr" not in rules("-S"), "without Docker nothing is touched"
         for rule in DOCKER:
             rules(*rule.split())
         before = rules("-S")
         for _ in range(2):
-            docker.let_through("10.244.0.0/16")
+            docker.allow_pod_traffic("10.244.0.0/16")
         first = rules("-S", "DOCKER-USER").splitlines()[1:3]
         assert sorted(" ".join(rule.split()[2:4]) for rule in first) == ["-d 10.244.0.0/16", "-s 10.244.0.0/16"]
         assert all(rule.endswith("-j ACCEPT") for rule in first)
-        docker.let_through("10.0.0.0/8")
+        docker.allow_pod_traffic("10.0.0.0/8")
         assert rules("-S").count("knarr pods") == 2, "another range takes the place of the old one"
         docker.remove()
         assert rules("-S") == before

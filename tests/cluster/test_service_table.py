@@ -20,7 +20,7 @@ from typing import Any
 import pytest
 from knarr.kits.system import netns
 from knarr.network.attachments import Attachment
-from knarr.network.elements import Elements, Numbering, elements_of
+from knarr.network.elements import Elements, Numbering, service_elements
 from knarr.network.linux.links import links
 from knarr.network.nft import Nft, ServiceTable
 from knarr.network.pod_routes import masquerade
@@ -125,7 +125,7 @@ def test_packets_go_where_the_elements_say(in_node: Callable[..., Any]) -> None:
     numbering: Numbering = {}
 
     def apply(what: Service, behind: Backends) -> int:
-        touched: int = in_node(table.apply, elements_of(what, behind, numbering))
+        touched: int = in_node(table.apply, service_elements(what, behind, numbering))
         return touched
 
     url, node_url = f"http://{SERVICE}/", f"http://{NODE_ADDRESS}:30080/"
@@ -183,7 +183,7 @@ def test_a_client_with_affinity_moves_only_if_its_own_endpoint_goes(
     numbering: Numbering = {}
 
     def reached(*indexes: int) -> set[str]:
-        in_node(table.apply, elements_of(service(affinity_seconds=600), backends(*indexes), numbering))
+        in_node(table.apply, service_elements(service(affinity_seconds=600), backends(*indexes), numbering))
         return several(who, url, 12)
 
     wait_for_servers()
@@ -246,15 +246,15 @@ def test_a_client_of_udp_leaves_an_endpoint_that_is_gone(
     table: ServiceTable = in_node(lambda: ServiceTable(Nft(), "10.244.0.0/16"))
     try:
         for i, pod in enumerate(PODS):
-            in_node(table.apply, elements_of(asked, behind(i), {}))
+            in_node(table.apply, service_elements(asked, behind(i), {}))
             eventually(lambda pod=pod: ask() == pod)
-        in_node(table.apply, elements_of(asked, behind(0, 1), {}))
+        in_node(table.apply, service_elements(asked, behind(0, 1), {}))
         assert {ask() for _ in range(8)} == {PODS[1]}, "what another endpoint comes to stays"
         # a newly started one knows only the current state
         table = in_node(lambda: ServiceTable(Nft(), "10.244.0.0/16"))
-        in_node(table.apply, elements_of(asked, behind(0), {}))
+        in_node(table.apply, service_elements(asked, behind(0), {}))
         eventually(lambda: ask() == PODS[0])
-        in_node(table.apply, elements_of(asked, Backends(), {}))
+        in_node(table.apply, service_elements(asked, Backends(), {}))
         assert {ask() for _ in range(8)} == {""}
     finally:
         in_node(table.remove)
@@ -311,7 +311,7 @@ def test_a_nodes_own_address_stays_its_own(in_node: Callable[..., Any], tmp_path
     try:
         wait_for_servers()
         for behind, answer in ((backends(0), PODS[0]), (Backends(), "7")):
-            in_node(table.apply, elements_of(outside, behind, {}))
+            in_node(table.apply, service_elements(outside, behind, {}))
             for client in (OUTSIDE, NODE, PODS[1]):
                 assert fetch(client, f"{url}:8090/") == "the node"
                 assert fetch(client, f"{url}:80/") == answer
@@ -353,7 +353,7 @@ def test_a_change_to_one_of_a_thousand_services_touches_only_its_elements(in_nod
             count = 3 if n else ports
             ends = tuple(Endpoint(f"10.244.{n // 250}.{i + 1}") for i in range(count))
             behind = Backends({"a": Slice("d", "a", f"s{n}", 4, (("", "tcp", 8080),), ends)})
-            parts.append(elements_of(one, behind, {}))
+            parts.append(service_elements(one, behind, {}))
         return merged(parts)
 
     table: ServiceTable = in_node(lambda: ServiceTable(Nft(), "10.244.0.0/16"))

@@ -24,7 +24,7 @@ from knarr.client.resources import (
 )
 from knarr.controllers import endpointslice
 from knarr.errors import Conflict, Invalid
-from knarr.network.services import service_of
+from knarr.network.services import parse_service
 
 from tests.unit.agent import test_isolation as isolation
 from tests.unit.controllers import test_service_lb as balancers
@@ -114,7 +114,7 @@ def test_the_proxy_reads_policies_timeouts_and_modes() -> None:
     }
     ingress = [{"ip": "192.0.2.1", "ipMode": "VIP"}, {"ip": "192.0.2.2", "ipMode": "Proxy"}]
     status = {"loadBalancer": {"ingress": ingress}}
-    read = service_of({"metadata": {"namespace": "d", "name": "web"}, "spec": spec, "status": status})
+    read = parse_service({"metadata": {"namespace": "d", "name": "web"}, "spec": spec, "status": status})
     assert (read.internal_local, read.health_port, read.affinity_seconds) == (True, 30001, 60)
     assert read.external_addresses == ("192.0.2.1",)
 

@@ -59,7 +59,7 @@ class Follower:
         pending = self._client.transport.follow(
             completions(loop),
             self._view,
-            self._told,
+            self._on_notification,
             self._path,
             select=self._query,
             accept=self._accept[0],
@@ -71,7 +71,7 @@ class Follower:
         finally:
             pending.cancel()
 
-    def _told(self, what: str, why: str) -> None:
+    def _on_notification(self, what: str, why: str) -> None:
         if what == "changed":
             self._changed()
         elif what == "synced":

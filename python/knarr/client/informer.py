@@ -1,4 +1,4 @@
-"""An informer: one list, then one watch that is resumed forever, as a stream of `Feed`s to a sink.
+"""An informer: one list, then one watch that is resumed forever, whose data goes to a sink.
 
                list (paged, from the server's cache)
     START ----------------------------------------> LISTED --- watch from its revision ---> FOLLOWING
@@ -37,13 +37,13 @@ _log = logging.getLogger(__name__)
 
 _PAGE: Final = 500  # objects per list request
 _BACKOFF_FIRST: Final = 0.8  # seconds
-_BACKOFF_LIVED: Final = (
+_BACKOFF_RECONNECT: Final = (
     0.2  # seconds before reconnecting after a working watch broke: another server probably waits at the same address
 )
 _BACKOFF_MAX: Final = 30.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
-_SHORT_MAX: Final = 100  # watches in a row
-_LIVED: Final = 5.0  # seconds after which a watch counts as working
+_SHORT_WATCHES_MAX: Final = 100  # watches in a row
+_WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
 _FAILING: Final = 20.0  # seconds of failures before they are reported; a restart of the server takes less
 _RECOVERED: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
 _ITEMS_START: Final = re.compile(r'\{"kind":"\w+","apiVersion":"[^"]*","metadata":\{[^{}]*\},"items":\[')
@@ -74,7 +74,7 @@ class Sink(Protocol):
         ...
 
 
-def _is_from_the_future(error: ApiError) -> bool:
+def _is_revision_too_large(error: ApiError) -> bool:
     """Whether the server does not have our revision yet: it may have been restored from a backup."""
     return any(cause.get("reason") == "ResourceVersionTooLarge" for cause in error.causes())
 
@@ -130,7 +130,7 @@ class Informer:
         self._random = random.Random(seed)
         self._revision = ""
         self._backoff = _BACKOFF_FIRST
-        self._short = 0
+        self._short_watches = 0
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
@@ -150,18 +150,18 @@ class Informer:
                     await self.list()
                 await self.follow()
             except ApiError as error:
-                if isinstance(error, Expired) or _is_from_the_future(error):
+                if isinstance(error, Expired) or _is_revision_too_large(error):
                     _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
                     self._revision = ""
                     await self._wait(None)
                     continue
-                self._failed(error)
+                self._record_failure(error)
                 _log.warning(
                     "list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)}
                 )
                 await self._wait(error.retry_after if isinstance(error, TooManyRequests) else None)
 
-    def _failed(self, error: ApiError) -> None:
+    def _record_failure(self, error: ApiError) -> None:
         self.failures += 1
         if self._failing_since is None:
             self._failing_since = time.monotonic()
@@ -170,11 +170,11 @@ class Informer:
             self._report(str(error))
             self._on_error_change()
 
-    def _opened(self) -> None:
+    def _on_watch_opened(self) -> None:
         if self._failing_since is not None:
-            self._recovery = asyncio.get_running_loop().call_later(_RECOVERED, self._recovered)
+            self._recovery = asyncio.get_running_loop().call_later(_RECOVERED, self._clear_error)
 
-    def _recovered(self) -> None:
+    def _clear_error(self) -> None:
         self._failing_since = None
         if self.error is not None:
             self.error = None
@@ -186,8 +186,8 @@ class Informer:
 
     def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
         if isinstance(self._client, HttpClient):  # it retries a 429 for seconds, which looks like a quiet watch
-            return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._opened)
-        self._opened()
+            return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._on_watch_opened)
+        self._on_watch_opened()
         return self._client.stream(self._path, params=params, accept=self._accept)
 
     async def list(self) -> None:
@@ -228,15 +228,15 @@ class Informer:
         finally:
             if self._recovery is not None:
                 self._recovery.cancel()
-            if time.monotonic() - began > _LIVED:
-                self._backoff, self._short = _BACKOFF_LIVED, 0
+            if time.monotonic() - began > _WORKING_SECONDS:
+                self._backoff, self._short_watches = _BACKOFF_RECONNECT, 0
             elif time.monotonic() - began < 1.0:
-                self._short += 1
-        if self._short > _SHORT_MAX:  # if a server keeps ending watches immediately, increase the delay
+                self._short_watches += 1
+        if self._short_watches > _SHORT_WATCHES_MAX:  # if a server keeps ending watches immediately, increase the delay
             await self._wait(None)
 
-    async def _wait(self, asked: float | None) -> None:
-        pause = asked if asked is not None else self._backoff * (1 + self._random.random())
+    async def _wait(self, retry_after: float | None) -> None:
+        pause = retry_after if retry_after is not None else self._backoff * (1 + self._random.random())
         self._backoff = min(self._backoff * 2, _BACKOFF_MAX)
         await asyncio.sleep(pause)
 

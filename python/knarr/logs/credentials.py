@@ -24,21 +24,21 @@ def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
     try:
         context = ssl.create_default_context(cafile=endpoint.ca_file or None)
     except OSError as cause:
-        raise unusable(f"ca-file {endpoint.ca_file}", cause, "a PEM certificate") from None
+        raise unusable_file_error(f"ca-file {endpoint.ca_file}", cause, "a PEM certificate") from None
     if endpoint.cert_file:
         try:
             # without a password, OpenSSL would ask for one on the terminal
             context.load_cert_chain(endpoint.cert_file, endpoint.key_file, password="")
         except OSError as cause:
             files = f"cert-file {endpoint.cert_file} with key-file {endpoint.key_file}"
-            raise unusable(files, cause, "a PEM certificate with its unencrypted key") from None
+            raise unusable_file_error(files, cause, "a PEM certificate with its unencrypted key") from None
     return context
 
 
 def headers(endpoint: LogEndpoint) -> dict[str, str]:
     """The headers of each request, with names in lower case. Raises CredentialsError."""
     found = {}
-    for number, line in lines("headers-file", endpoint.headers_file):
+    for number, line in read_lines("headers-file", endpoint.headers_file):
         where = f"headers-file {endpoint.headers_file}, line {number}"
         header = HEADER.fullmatch(line.strip())
         if header is None:
@@ -48,7 +48,7 @@ def headers(endpoint: LogEndpoint) -> dict[str, str]:
             raise CredentialsError(f"{where}: this header is already set")
         found[name] = header[2]
     if endpoint.basic_auth_file:
-        content = [line for _, line in lines("basic-auth-file", endpoint.basic_auth_file)]
+        content = [line for _, line in read_lines("basic-auth-file", endpoint.basic_auth_file)]
         if len(content) != 1 or ":" not in content[0]:
             raise CredentialsError(f"basic-auth-file {endpoint.basic_auth_file} must have one line, USER:PASSWORD")
         if "authorization" in found:
@@ -57,7 +57,7 @@ def headers(endpoint: LogEndpoint) -> dict[str, str]:
     return found
 
 
-def lines(option: str, path: str) -> list[tuple[int, str]]:
+def read_lines(option: str, path: str) -> list[tuple[int, str]]:
     """The lines that are not blank, with their numbers."""
     if not path:
         return []
@@ -65,13 +65,13 @@ def lines(option: str, path: str) -> list[tuple[int, str]]:
         with open(path, encoding="utf-8-sig") as file:
             text = file.read(FILE_BYTES_MAX + 1)
     except (OSError, UnicodeDecodeError) as cause:
-        raise unusable(f"{option} {path}", cause, "UTF-8 text") from None
+        raise unusable_file_error(f"{option} {path}", cause, "UTF-8 text") from None
     if len(text) > FILE_BYTES_MAX:
         raise CredentialsError(f"{option} {path} is larger than {FILE_BYTES_MAX >> 10} KiB")
     return [(number, line) for number, line in enumerate(text.split("\n"), 1) if line.strip()]
 
 
-def unusable(what: str, cause: Exception, expected: str) -> CredentialsError:
+def unusable_file_error(what: str, cause: Exception, expected: str) -> CredentialsError:
     if isinstance(cause, OSError) and not isinstance(cause, ssl.SSLError):
         return CredentialsError(f"{what} cannot be read: {cause.strerror}")
     return CredentialsError(f"{what} is not {expected}")

@@ -41,7 +41,7 @@ class LogEndpoint:
     @staticmethod
     def create(url: str, options: Mapping[str, str], directory: str = "") -> LogEndpoint:
         """directory: what relative paths start from. The text of a ValueError never quotes a possible secret."""
-        url, fields = checked_url(url), {}
+        url, fields = normalize_url(url), {}
         for name, value in options.items():
             if name not in OPTIONS:
                 raise ValueError(f"unknown option {name!r}; the options are {', '.join(OPTIONS)}")
@@ -76,7 +76,7 @@ class LogEndpoint:
         return self.url.partition(":")[0] in ("https", "forward+tls")
 
 
-def checked_url(text: str) -> str:
+def normalize_url(text: str) -> str:
     """The URL without a final slash. Raises ValueError."""
     if re.search(r"[@?#]", text):
         raise ValueError("the URL must not have a user, password or query; use basic-auth-file or headers-file")

@@ -42,7 +42,7 @@ class Attachment(NamedTuple):
     result: Object
 
 
-def attachment_of(sandbox_id: str, record: Object) -> Attachment:
+def parse_attachment(sandbox_id: str, record: Object) -> Attachment:
     """Parse a record of libcni or of the Docker runtime. Raises LookupError or ValueError unless it describes one
     IPv4 address behind a bridge."""
     result = record["result"]
@@ -73,7 +73,7 @@ class LocalPods:
         return [pod for pod in self._pods() if pod.address]
 
     def attachments(self) -> list[Attachment]:
-        """Those that have a record. It is complete once the sandbox has an address, and is read once."""
+        """Omits pods without a CNI result. A result is final once the sandbox has an address, so it is cached."""
         known, sandboxes = self._attachments, [pod.sandbox_id for pod in self.pods()]
         self._attachments = {each: known[each] if each in known else self._read(each) for each in sandboxes}
         return [each for each in self._attachments.values() if each is not None]
@@ -82,7 +82,7 @@ class LocalPods:
         libcni = LIBCNI_RESULTS.glob(f"*-{sandbox_id}-{POD_LINK}")
         for path in (*libcni, self._cni_dir / "results" / f"{sandbox_id}.json"):
             try:
-                return attachment_of(sandbox_id, json.loads(path.read_bytes()))
+                return parse_attachment(sandbox_id, json.loads(path.read_bytes()))
             except (FileNotFoundError, LookupError, ValueError):
                 continue  # another runtime or plugin, or the sandbox is being removed
         return None

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 
 from knarr.network.attachments import Attachment
-from knarr.network.linux.links import batch, ip, ip_json, links
+from knarr.network.linux.links import ip, ip_json, links, run_batch
 
 log = logging.getLogger("knarr.network")
 
@@ -28,7 +28,7 @@ def repair(name: str, attachments: Sequence[Attachment]) -> None:
     for each in attached:
         if existing[each.link].get("master") != name or "UP" not in existing[each.link]["flags"]:
             commands += [f"link set {each.link} master {name} up", f"link set {each.link} type bridge_slave hairpin on"]
-    batch("ip", commands)
+    run_batch("ip", commands)
     gateway = attached[-1].gateway
     routed = any(route["dst"] == str(gateway.network) for route in ip_json("-4", "route", "show", "dev", name))
     if not routed:

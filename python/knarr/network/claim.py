@@ -67,7 +67,7 @@ class Mark:
 
 
 @dataclass(frozen=True)
-class Found:
+class NamespaceState:
     """The state of a namespace. bound: an agent is running in it. data: the mark's directory contains a cluster. used:
     pods are attached to the bridge. empty: there is neither link nor bridge."""
 
@@ -78,7 +78,7 @@ class Found:
     empty: bool = True
 
 
-def is_ours(found: Found, node: str, bridge: str) -> bool:
+def is_ours(found: NamespaceState, node: str, bridge: str) -> bool:
     """Whether the namespace already belongs to this node; False if it is free. Raises ClaimError if another node uses
     it."""
     mark, elsewhere = found.mark, "or run this one in another network namespace"
@@ -110,10 +110,10 @@ def marked() -> Mark | None:
     return next((Mark.parse(str(link.get("ifalias", ""))) for link in links("show", "dev", LINK)), None)
 
 
-def look(bridge: str, holds_cluster: Callable[[str], bool]) -> Found:
+def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceState:
     """The state of the current thread's namespace."""
     mark = marked()
-    return Found(
+    return NamespaceState(
         mark,
         bound=is_bound(),
         data=mark is not None and holds_cluster(mark.directory),
@@ -135,9 +135,9 @@ def refuse(node: str, bridge: str, holds_cluster: Callable[[str], bool], clear: 
     holds_cluster(directory): whether it contains a cluster's data. clear(): remove leftovers that belong to nobody.
     Raises ClaimError.
     """
-    found = look(bridge, holds_cluster)
+    found = read_state(bridge, holds_cluster)
     if not is_ours(found, node, bridge) and not found.empty:
-        with held():
+        with hold_socket():
             clear()
 
 
@@ -145,9 +145,9 @@ def refuse(node: str, bridge: str, holds_cluster: Callable[[str], bool], clear: 
 def claimed(mark: Mark, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]) -> Iterator[None]:
     """Mark the current thread's namespace as this node's; the alias remains after the process ends. Raises ClaimError,
     OSError."""
-    with held():
+    with hold_socket():
         # the bound socket is this process's own
-        found = replace(look(bridge, holds_cluster), bound=False)
+        found = replace(read_state(bridge, holds_cluster), bound=False)
         if not is_ours(found, mark.node, bridge):
             if not found.empty:
                 clear()
@@ -157,7 +157,7 @@ def claimed(mark: Mark, bridge: str, holds_cluster: Callable[[str], bool], clear
 
 
 @contextmanager
-def held() -> Iterator[None]:
+def hold_socket() -> Iterator[None]:
     """Bind the socket, which only one process can. Raises ClaimError."""
     end = time.monotonic() + HOLD_SECONDS_MAX
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as holder:
@@ -169,6 +169,6 @@ def held() -> Iterator[None]:
                 if error.errno != errno.EADDRINUSE:
                     raise
             if time.monotonic() > end:
-                is_ours(Found(marked(), bound=True), "", "")
+                is_ours(NamespaceState(marked(), bound=True), "", "")
             time.sleep(0.05)
         yield

@@ -20,9 +20,9 @@ from pathlib import Path
 
 from knarr import _core
 from knarr.network.elements import Difference, Elements
-from knarr.network.linux.conntrack import stale
+from knarr.network.linux.conntrack import is_stale_flow
 from knarr.network.linux.links import LINK, ip, ip_json, links
-from knarr.network.nft import Nft, Table, forget_flows
+from knarr.network.nft import Nft, Table, delete_stale_flows
 from knarr.network.pod_routes.link_monitor import LinkMonitor
 from knarr.network.pod_routes.rtnetlink import ADDRESS_GROUP, LINK_GROUP
 from knarr.network.services import Backends, Key, Service
@@ -56,12 +56,12 @@ class DnsTable(Table):
 
     def changed(self, changes: Difference, replaced: bool) -> None:
         targets = {(each, PORT): {(self._address, self._port)} for each in (self._address, *self.others)}
-        forget_flows(lambda flow: stale(flow, targets))
+        delete_stale_flows(lambda flow: is_stale_flow(flow, targets))
 
 
 class ClusterDns:
     """Serves the names below `domain` at `address`. stub_domains: the servers of other domains. Implements
-    `service_state.Names`."""
+    `service_state.DnsRecords`."""
 
     def __init__(
         self, domain: str, resolv_conf: Path, address: str, nft: Nft, stub_domains: StubDomains | None = None

@@ -21,10 +21,10 @@ def rules(cluster_cidr: str) -> list[list[str]]:
     return [[end, each, *accept] for each in cluster_cidr.split(",") for end in ("-s", "-d")]
 
 
-def let_through(cluster_cidr: str) -> None:
+def allow_pod_traffic(cluster_cidr: str) -> None:
     """Insert the rules at the top of Docker's chain. Does nothing if there is no such chain. Raises OSError."""
     wanted = rules(cluster_cidr)
-    there = present()
+    there = installed_rules()
     if there is None or all(["-A", CHAIN, *rule] in there for rule in wanted):
         return
     remove()
@@ -36,11 +36,11 @@ def let_through(cluster_cidr: str) -> None:
 
 def remove() -> None:
     """Remove the rules. Idempotent."""
-    for rule in present() or []:
+    for rule in installed_rules() or []:
         iptables("-D", *rule[1:])
 
 
-def present() -> list[list[str]] | None:
+def installed_rules() -> list[list[str]] | None:
     """Our rules in Docker's chain, as lists of words; None if there is no such chain."""
     listed = iptables("-S", CHAIN)
     if listed.returncode != 0:

@@ -33,8 +33,8 @@ from ipaddress import IPv4Network, collapse_addresses
 from typing import NamedTuple, Protocol
 from zlib import crc32
 
-from knarr.network.merging import Change, Merged, Owner, compare, merge
-from knarr.network.services import Backends, Endpoint, Service, ServicePort, usable
+from knarr.network.merging import Change, MergedMaps, Owner, compare, merge
+from knarr.network.services import Backends, Endpoint, Service, ServicePort, usable_endpoints
 
 # nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. It is the
 # priority, because VPNs route by the packet mark. The numbers start at one of these values: for cluster addresses, for
@@ -67,16 +67,16 @@ class Chain(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Sources:
+class SourceRangeChain:
     """Drops packets from anywhere but these ranges."""
 
     ranges: tuple[str, ...]
 
     @staticmethod
-    def of(sources: Iterable[str]) -> Sources:
+    def of(sources: Iterable[str]) -> SourceRangeChain:
         """IPv6 ranges match nothing."""
         ranges = (IPv4Network(text, strict=False) for text in sources if ":" not in text)
-        return Sources(tuple(map(str, collapse_addresses(ranges))))
+        return SourceRangeChain(tuple(map(str, collapse_addresses(ranges))))
 
     @property
     def name(self) -> str:
@@ -87,16 +87,15 @@ class Sources:
 
 
 @dataclass(frozen=True, slots=True)
-class Choice:
-    """How to choose one of `count` endpoints. first: the lowest number. affinity: in seconds, 0 for none. here: how
-    many of them external clients may reach (those on this node); None for all. namespace: only with affinity."""
+class BalancingChain:
+    """How to choose one of `count` endpoints."""
 
     count: int
-    first: int = FIRST
+    first: int = FIRST  # the lowest endpoint number
     node_port: bool = False
-    affinity: int = 0
-    here: int | None = None
-    namespace: str = ""
+    affinity: int = 0  # in seconds; 0 for none
+    here: int | None = None  # the number of local endpoints, if external clients may reach only those
+    namespace: str = ""  # set only with affinity
 
     @property
     def name(self) -> str:
@@ -106,7 +105,7 @@ class Choice:
         return f"{kind}of_{self.count}{mixed}" + (f"_for_{self.affinity}_in_{self.namespace}" if self.affinity else "")
 
     @property
-    def local(self) -> Choice:
+    def local(self) -> BalancingChain:
         """The chain for external clients."""
         return replace(self, count=self.here or 0, first=FIRST_LOCAL, here=None)
 
@@ -116,7 +115,7 @@ class Choice:
             return [f"{OUTSIDE} {outside}", f"goto {replace(self, here=None).name}"]
         pick = "pick_node" if self.node_port else "pick"
         flag = f"meta mark set meta mark | {MASQUERADE:#x}"
-        # Also what the node sends: its source is that of the default route, which other nodes may not reach.
+        # The node's own packets are masqueraded too, because other nodes may not reach their source address.
         masquerade = {FIRST: [f"ip saddr != @cluster {flag}"], FIRST_EXTERNAL: [flag], FIRST_LOCAL: []}[self.first]
         number = f"numgen random mod {self.count} offset {self.first}" if self.count > 1 else self.first
         draw = f"{NUMBER} set {number}"
@@ -153,7 +152,7 @@ class Elements:
 Numbering = dict[str, Endpoints]
 
 
-def elements_of(
+def service_elements(
     service: Service,
     backends: Backends,
     numbering: Numbering,
@@ -175,34 +174,38 @@ def elements_of(
     cluster = [each for each in service.cluster_addresses if ":" not in each]
     by_port, guarded, guard = backends.by_port(), set(service.guarded), ""
     if guarded:
-        made.chains.add(sources := Sources.of(service.sources))
+        made.chains.add(sources := SourceRangeChain.of(service.sources))
         guard = f"goto {sources.name}"
     for port in service.ports:
         outside = [each for each in service.addresses_for(port) if (each, port.protocol, port.port) not in denied]
         candidates = by_port.get((port.name, port.protocol), Backends()).endpoints(port, 4)
-        internal = numbered(numbering, f"{port_key(port)} internal", usable(candidates, service.internal_local, zone))
-        exposed = usable(candidates, False, zone) if outside or port.node_port else []
-        external = numbered(numbering, f"{port_key(port)} external", exposed)
+        internal = assign_numbers(
+            numbering, f"{port_key(port)} internal", usable_endpoints(candidates, service.internal_local, zone)
+        )
+        exposed = usable_endpoints(candidates, False, zone) if outside or port.node_port else []
+        external = assign_numbers(numbering, f"{port_key(port)} external", exposed)
         here = None
         if service.external_local:
-            here = numbered(numbering, f"{port_key(port)} here", usable(candidates, local=True))
+            here = assign_numbers(numbering, f"{port_key(port)} here", usable_endpoints(candidates, local=True))
         elif service.balanced:
             # Pods on this node see the client's address; without one, the packets go to other nodes.
-            here = numbered(numbering, f"{port_key(port)} here", usable(candidates, local=True)) or None
+            here = assign_numbers(numbering, f"{port_key(port)} here", usable_endpoints(candidates, local=True)) or None
         serving = [(each.address, number) for each, number in candidates if port.protocol == "udp" and each.serving]
         for address in cluster:
             # without endpoints, the filter chain refuses packets to the Service's address
-            add(made, "services", f"{address} . {port.protocol} . {port.port}", Draw(service, internal, serving))
+            add_port(
+                made, "services", f"{address} . {port.protocol} . {port.port}", PortTargets(service, internal, serving)
+            )
         # Addresses that may be this node's own: only the Service's ports are taken there.
-        reached = Draw(service, external, serving, here, FIRST if service.external_local else FIRST_EXTERNAL)
+        reached = PortTargets(service, external, serving, here, FIRST if service.external_local else FIRST_EXTERNAL)
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
-            if not add(made, "services", key, reached):
+            if not add_port(made, "services", key, reached):
                 made.add("refused", key)
         for address in sorted(guarded.intersection(outside)):
             made.add("guarded", f"{address} . {port.protocol} . {port.port}", guard)
         if port.node_port and ("", port.protocol, port.node_port) not in denied:
             key = f"{port.protocol} . {port.node_port}"
-            if not add(made, "node_ports", key, reached):
+            if not add_port(made, "node_ports", key, reached):
                 made.add("refused_node_ports", key)
         for address, _ in {*internal, *external, *(here or ())}:
             made.add("hairpin", f"{address} . {address}")
@@ -211,7 +214,7 @@ def elements_of(
     return made
 
 
-class Draw(NamedTuple):
+class PortTargets(NamedTuple):
     """The endpoints for packets to a Service. serving: those whose flows go on. here: those for external clients,
     if they differ."""
 
@@ -222,7 +225,7 @@ class Draw(NamedTuple):
     first: int = FIRST
 
 
-def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
+def add_port(made: Elements, name: str, key: str, draw: PortTargets) -> bool:
     """Map a key of the map `name` to its endpoints; False if there are none."""
     if not draw.chosen:
         return False
@@ -231,12 +234,12 @@ def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
     affinity = draw.service.affinity_seconds
     if namespace := draw.service.namespace if affinity else "":
         made.maps.setdefault(AFFINITY_PREFIX + namespace, {})
-    verdict, chains = _verdict(Choice(len(draw.chosen), draw.first, node_port, affinity, here, namespace))
+    verdict, chains = _verdict(BalancingChain(len(draw.chosen), draw.first, node_port, affinity, here, namespace))
     made.chains |= chains
     made.add(name, key, verdict)
     targets, ids = ("node_endpoints", "node_ids") if node_port else ("endpoints", "ids")
     for first, chosen in ((draw.first, draw.chosen), (FIRST_LOCAL, draw.here or [])):
-        stable = ids_of(chosen, first) if draw.service.affinity_seconds else {}
+        stable = affinity_ids(chosen, first) if draw.service.affinity_seconds else {}
         for number, endpoint in enumerate(chosen, first):
             if stable:
                 made.add(ids, f"{key} . {number:#x}", f"{stable[endpoint]:#x}")
@@ -248,12 +251,12 @@ def add(made: Elements, name: str, key: str, draw: Draw) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _verdict(chain: Choice) -> tuple[str, frozenset[Chain]]:
-    """With the chains that it leads through."""
+def _verdict(chain: BalancingChain) -> tuple[str, frozenset[Chain]]:
+    """The verdict that leads to a chain, and all chains that it needs."""
     return f"goto {chain.name}", frozenset({chain, replace(chain, here=None), *([chain.local] if chain.here else ())})
 
 
-def ids_of(endpoints: Endpoints, first: int) -> dict[tuple[str, int], int]:
+def affinity_ids(endpoints: Endpoints, first: int) -> dict[tuple[str, int], int]:
     """A distinct id for each endpoint, which stays when others come and go. An endpoint has another one among those for
     external clients, so that these cannot keep an endpoint that the traffic policy now forbids."""
     owners: dict[int, tuple[str, int]] = {}
@@ -269,7 +272,7 @@ def port_key(port: ServicePort) -> str:
     return f"{port.name}/{port.protocol}/{port.port}"
 
 
-def numbered(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoint, int]]) -> Endpoints:
+def assign_numbers(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoint, int]]) -> Endpoints:
     """The endpoints in the order of their numbers. Existing ones keep their number, new ones fill the gaps, and the
     last ones move into the remaining gaps."""
     wanted = list(dict.fromkeys((endpoint.address, port) for endpoint, port in chosen))[:ENDPOINTS_MAX]
@@ -349,11 +352,11 @@ def difference(current: Mapping[str, Mapping[str, str]], chains: set[Chain], wan
     return Difference.of(compare(current, wanted.maps), wanted.chains - chains, list(wanted.maps))
 
 
-class Desired:
+class DesiredState:
     """The elements of a table by owner, such as a Service. It knows what has changed since the last `take`."""
 
     def __init__(self) -> None:
-        self._entries: Merged[str] = Merged()
+        self._entries: MergedMaps[str] = MergedMaps()
         self._chains: dict[Owner, tuple[Chain, ...]] = {}
         self._new_chains: set[Chain] = set()
         self._new_maps: set[str] = set()
@@ -382,5 +385,5 @@ class Desired:
         return None if changes is None else Difference.of(changes, chains, maps)
 
     def forget_changes(self) -> None:
-        """What was taken may not have reached the kernel."""
+        """Force a full load, because the last changes may not have reached the kernel."""
         self._entries.forget_changes()

@@ -21,7 +21,7 @@ from knarr.network.nft import Nft
 log = logging.getLogger("knarr.network")
 
 CHAINS = ("INPUT", "FORWARD", "OUTPUT")
-OURS = re.compile(r'--comment "knarr rule ([0-9a-f]+)"')
+OWN_RULE = re.compile(r'--comment "knarr rule ([0-9a-f]+)"')
 """Rules are recognized by a hash in their comment, because iptables does not list them as they were written."""
 DEFAULT_DENY = re.compile(r'-A \S+ (-m comment --comment ("[^"]*"|\S+) )?-j (DROP|REJECT|ufw-after-\S+)( |$)')
 
@@ -52,13 +52,13 @@ def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) 
     }
 
 
-def changes(listed: str, desired: Matches) -> list[str]:
+def plan_commands(listed: str, desired: Matches) -> list[str]:
     """The commands that put our rules in their place, given the output of `iptables -S`. A chain that accepts by
     default gets none."""
     lines, commands = listed.splitlines(), []
     for chain in CHAINS:
         rules = [line for line in lines if line.startswith(f"-A {chain} ")]
-        ours = {index: found[1] for index, rule in enumerate(rules) if (found := OURS.search(rule))}
+        ours = {index: found[1] for index, rule in enumerate(rules) if (found := OWN_RULE.search(rule))}
         others = [rule for index, rule in enumerate(rules) if index not in ours]
         position = next((index for index, rule in enumerate(others) if DEFAULT_DENY.match(rule)), len(others))
         denies = position < len(others) or f"-P {chain} DROP" in lines
@@ -75,9 +75,9 @@ def changes(listed: str, desired: Matches) -> list[str]:
 def apply(desired: Matches, cluster_cidr: str) -> None:
     """Does nothing on a host that does not use iptables. Raises OSError."""
     listed = iptables("-S").stdout
-    _commit(changes(listed, desired))
+    _commit(plan_commands(listed, desired))
     if f"-N {docker.CHAIN}\n" in listed:
-        docker.let_through(cluster_cidr)
+        docker.allow_pod_traffic(cluster_cidr)
 
 
 def repair(nft: Nft, desired: Matches, cluster_cidr: str) -> None:
@@ -95,7 +95,7 @@ def _uses_nftables() -> bool:
 
 def remove() -> None:
     """Remove our rules. Idempotent. Raises OSError."""
-    _commit(changes(iptables("-S").stdout, {}))
+    _commit(plan_commands(iptables("-S").stdout, {}))
     docker.remove()
 
 

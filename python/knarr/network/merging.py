@@ -28,7 +28,7 @@ class Change(NamedTuple, Generic[Value]):
 
 
 def merge(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
-    """The same as `Merged`, from scratch. The first part that has a key decides its value."""
+    """The same as `MergedMaps`, from scratch. The first part that has a key decides its value."""
     whole: dict[str, dict[str, Value]] = {}
     for part in parts:
         for name, entries in part.items():
@@ -45,7 +45,7 @@ def compare(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
         yield from (Change(name, key, None, value) for key, value in new.items() if key not in old)
 
 
-class Merged(Generic[Value]):
+class MergedMaps(Generic[Value]):
     """The parts of all owners, and what has changed since the last `take`."""
 
     def __init__(self) -> None:
@@ -64,7 +64,7 @@ class Merged(Generic[Value]):
         return name in self._owners
 
     def names(self) -> set[str]:
-        """Of all maps, also of empty ones."""
+        """The names of all maps, including empty ones."""
         return {name for part in self._parts.values() for name in part}
 
     def whole(self) -> dict[str, dict[str, Value]]:

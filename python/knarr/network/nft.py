@@ -25,7 +25,7 @@ from knarr.network.elements import (
     NUMBER,
     SERVICE,
     Chain,
-    Desired,
+    DesiredState,
     Difference,
     Elements,
     difference,
@@ -34,7 +34,7 @@ from knarr.network.elements import (
 from knarr.network.linux import conntrack, netlink
 from knarr.network.linux.nft_monitor import Monitor
 from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
-from knarr.network.policy.policies import NAMED
+from knarr.network.policy.policies import NAMED_PORT_KEY
 from knarr.network.services import AFFINITY_SECONDS
 
 log = logging.getLogger("knarr.network")
@@ -186,8 +186,8 @@ class Table(ABC):
             self.maps = {name: dict(entries) for name, entries in wanted.maps.items()}
             return count
 
-    async def follow(self, desired: Desired) -> int:
-        """The same for a large table, which gets only what has changed. A table uses either method, not both. `desired`
+    async def follow(self, desired: DesiredState) -> int:
+        """Like `apply`, but writes only the changes of a large table. A table uses either method, not both. `desired`
         must not change meanwhile."""
         changes = desired.take()
         try:
@@ -196,7 +196,7 @@ class Table(ABC):
             desired.forget_changes()
             raise
 
-    def _follow(self, changes: Difference | None, desired: Desired) -> int:
+    def _follow(self, changes: Difference | None, desired: DesiredState) -> int:
         with LOCK:
             count = self._update(changes, desired.whole)
             if self._added_names > SPARE_NAMES_MAX or self._added_characters > SPARE_CHARACTERS_MAX:
@@ -207,7 +207,7 @@ class Table(ABC):
             return count
 
     def _delete_unused(self, chains: set[Chain], maps: set[str]) -> None:
-        """Loading the table again would cost as much as all its objects, and end every client's session affinity."""
+        """Delete unused chains and sets. Reloading the table would be slow, and would end all session affinity."""
         table, names = self.qualified_name, [chain.name for chain in self.chains - chains]
         commands = [f"{verb} chain {table} {name}" for verb in ("flush", "delete") for name in names]
         commands += [f"delete set {table} {name}" for name in self._declared - maps if self.declaration(name)]
@@ -237,7 +237,7 @@ class Table(ABC):
                 kind = "map" if " : " in declaration else "set"
                 commands.append(f"add {kind} {self.qualified_name} {name} {{ {declaration} }}")
                 self._added_names += 1
-        commands += commands_of(changes, self.qualified_name)
+        commands += render_commands(changes, self.qualified_name)
         replaces = not self.loaded
         self._run(commands)
         self._added_names += len(changes.chains)
@@ -308,13 +308,13 @@ class ServiceTable(ClusterTable):
     def changed(self, changes: Difference, replaced: bool) -> None:
         """Forget flows to removed endpoints. Packets of known flows skip the table, so they would still go there."""
         if wanted := self._udp.update(changes.delete, changes.add, replaced):
-            forget_flows(partial(conntrack.stale, wanted=wanted))
+            delete_stale_flows(partial(conntrack.is_stale_flow, wanted=wanted))
 
 
-def forget_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
+def delete_stale_flows(is_stale: Callable[[conntrack.Flow], bool]) -> None:
     """Delete stale UDP flows. New flows work even if that fails."""
     try:
-        conntrack.forget(is_stale)
+        conntrack.delete_flows(is_stale)
     except OSError as error:
         log.warning("could not delete stale flows: error=%s", error)
 
@@ -347,7 +347,7 @@ class PolicyTable(ClusterTable):
     def declaration(self, name: str) -> str:
         if name.startswith("pods_"):
             return "type ipv4_addr;"
-        return f"typeof {NAMED};" if name.startswith("port_") else ""
+        return f"typeof {NAMED_PORT_KEY};" if name.startswith("port_") else ""
 
 
 def base(cluster_cidr: str) -> list[str]:
@@ -410,27 +410,27 @@ table ip {TABLE} {{
     return text.strip().splitlines()
 
 
-def commands_of(changes: Difference, table: str = f"ip {TABLE}") -> list[str]:
-    """A difference in nftables' words: chains first, then what goes, then what comes."""
+def render_commands(changes: Difference, table: str = f"ip {TABLE}") -> list[str]:
+    """The nftables commands for a difference: new chains, then deletions, then additions."""
     commands = [f"add chain {table} {chain.name}" for chain in changes.chains]
     for chain in changes.chains:
         name = chain.name  # it may be a hash of all the rules
         commands += [f"add rule {table} {name} {rule}" for rule in chain.rules()]
-    for name, keys in grouped((name, key) for name, key in changes.delete):
-        commands += pieces("delete", table, name, keys)
-    for name, entries in grouped((name, f"{key} : {value}" if value else key) for name, key, value in changes.add):
-        commands += pieces("add", table, name, entries)
+    for name, keys in group_by_map((name, key) for name, key in changes.delete):
+        commands += element_commands("delete", table, name, keys)
+    for name, entries in group_by_map((name, f"{key} : {value}" if value else key) for name, key, value in changes.add):
+        commands += element_commands("add", table, name, entries)
     return commands
 
 
-def grouped(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, list[str]]]:
+def group_by_map(pairs: Iterable[tuple[str, str]]) -> list[tuple[str, list[str]]]:
     by_name: dict[str, list[str]] = {}
     for name, text in pairs:
         by_name.setdefault(name, []).append(text)
     return list(by_name.items())
 
 
-def pieces(verb: str, table: str, name: str, entries: list[str]) -> list[str]:
+def element_commands(verb: str, table: str, name: str, entries: list[str]) -> list[str]:
     return [
         f"{verb} element {table} {name} {{ {', '.join(entries[i : i + ELEMENTS_PER_COMMAND])} }}"
         for i in range(0, len(entries), ELEMENTS_PER_COMMAND)

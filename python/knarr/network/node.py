@@ -56,9 +56,12 @@ class NetworkConfig:
 
 
 class NodeNetwork:
-    """record: takes Events. pod_cidrs: returns this node's ranges. pods: returns its pods with a running sandbox.
-    own_node: returns its Node object. host_ports: returns the Pod for each hostPort. The attribute cluster_cidr has the
-    ranges of all pods, with the added ones."""
+    """Runs the network's tasks. The attribute cluster_cidr has the ranges of all pods, including added ones.
+
+    pod_cidrs: returns this node's ranges.
+    pods: returns its pods with a running sandbox.
+    host_ports: returns the Pod for each hostPort.
+    """
 
     def __init__(
         self,
@@ -99,7 +102,7 @@ class NodeNetwork:
         )
 
     def _put_ranges(self, namespace: Object, warn: Warn) -> None:
-        cluster_cidr = pod_ranges.combined(self._config.cluster_cidr, pod_ranges.added_ranges(namespace, warn))
+        cluster_cidr = pod_ranges.combine_ranges(self._config.cluster_cidr, pod_ranges.added_ranges(namespace, warn))
         self.cluster_cidr = self._masquerade.cluster_cidr = self._proxy.table.cluster_cidr = cluster_cidr
         self._routes.set_cluster_cidr(cluster_cidr)
         self._enforcer.set_cluster_cidr(cluster_cidr)
@@ -107,7 +110,7 @@ class NodeNetwork:
             due.set()
 
     async def run(self) -> None:
-        """Until cancelled. What is in the kernel stays there, so that connections survive a restart."""
+        """Run until cancelled. The kernel's state stays in place, so that connections survive a restart."""
         own_network = self._config.own_network
         async with asyncio.TaskGroup() as tasks:
 

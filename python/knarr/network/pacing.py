@@ -18,7 +18,7 @@ BURST_CPU_SECONDS = 2.0
 TURN_SECONDS = 0.02
 """How long a task computes before it lets the others run."""
 ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS = 30e-6, 100e-6
-"""About what libnftables and the kernel need. One transaction serves many namespaces, so it cannot be measured."""
+"""Estimates for libnftables and the kernel. A transaction serves many namespaces, so it cannot be measured for one."""
 
 
 class Pacer:
@@ -62,18 +62,18 @@ def _context(namespace: str) -> Context:
     return context
 
 
-class Alarm:
-    """Calls `ring` once the first of some namespaces may go on."""
+class ResumeTimer:
+    """Calls `resume` as soon as one of the waiting namespaces may continue."""
 
-    def __init__(self, pacer: Pacer, ring: Callable[[], None]) -> None:
-        self._pacer, self._ring = pacer, ring
+    def __init__(self, pacer: Pacer, resume: Callable[[], None]) -> None:
+        self._pacer, self._resume = pacer, resume
         self._timer: asyncio.TimerHandle | None = None
 
     def set(self, namespaces: Iterable[str]) -> None:
         if self._timer is not None:
             self._timer.cancel()
         delay = min(map(self._pacer.delay, namespaces), default=None)
-        self._timer = None if delay is None else asyncio.get_running_loop().call_later(delay, self._ring)
+        self._timer = None if delay is None else asyncio.get_running_loop().call_later(delay, self._resume)
 
 
 async def run_in_turns(steps: Iterable[None]) -> None:

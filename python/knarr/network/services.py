@@ -44,10 +44,7 @@ class ServicePort:
 
 @dataclass(frozen=True, slots=True)
 class Service:
-    """The relevant fields of a Service. addresses: cluster and external ones, which are treated the same; empty if it
-    is headless. balanced: this node is its load balancer. sources: who may use the load balancer's addresses `guarded`.
-    health_port: where this node says whether it has endpoints; 0 for none. balancers: the external addresses that are
-    from its status. granted: the protocols and ports that it has there; None for all."""
+    """The relevant fields of a Service. A headless one has no addresses."""
 
     namespace: str
     name: str
@@ -61,12 +58,12 @@ class Service:
     external_local: bool = False
     publish_not_ready: bool = False
     proxied: bool = True
-    balanced: bool = False
-    sources: tuple[str, ...] = ()
-    guarded: tuple[str, ...] = ()
-    health_port: int = 0
-    balancers: frozenset[str] = NO_ADDRESSES
-    granted: frozenset[tuple[str, int]] | None = None
+    balanced: bool = False  # the nodes are its load balancer
+    sources: tuple[str, ...] = ()  # loadBalancerSourceRanges
+    guarded: tuple[str, ...] = ()  # the addresses to which the source ranges apply
+    health_port: int = 0  # healthCheckNodePort, or 0
+    balancers: frozenset[str] = NO_ADDRESSES  # the external addresses from its status
+    granted: frozenset[tuple[str, int]] | None = None  # the ports in its status; None allows all
     created: str = ""
 
     @property
@@ -83,7 +80,7 @@ class Service:
         return [each for each in self.external_addresses if ":" not in each and each not in withheld]
 
     def with_external(self, addresses: Iterable[str]) -> Service:
-        """With only these of its external addresses."""
+        """A copy with only these of its external addresses."""
         kept = dict.fromkeys(addresses)
         return replace(self, external_addresses=tuple(kept), guarded=tuple(a for a in self.guarded if a in kept))
 
@@ -148,7 +145,7 @@ class Backends:
         return [(endpoint, number) for (_, number), endpoint in sorted(found.items())]
 
 
-def service_of(item: Object, warn: Warn = ignore) -> Service:
+def parse_service(item: Object, warn: Warn = ignore) -> Service:
     """Parse a Service object."""
     meta, spec = item["metadata"], item.get("spec", {})
     kind = spec.get("type", "ClusterIP")
@@ -159,10 +156,10 @@ def service_of(item: Object, warn: Warn = ignore) -> Service:
     ingress = ((item.get("status", {}).get("loadBalancer") or {}).get("ingress") or []) if is_balancer else []
     # A load balancer in the mode Proxy must see the traffic itself.
     direct = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
-    balancers = addresses_of(direct, warn)
-    external_ips = at_most(EXTERNAL_IPS_MAX, spec.get("externalIPs") or [], "externalIPs", warn)
-    external = [*addresses_of(external_ips, warn), *balancers]
-    sources = at_most(SOURCE_RANGES_MAX, source_ranges(item), "source ranges", warn)
+    balancers = parse_addresses(direct, warn)
+    external_ips = truncate(EXTERNAL_IPS_MAX, spec.get("externalIPs") or [], "externalIPs", warn)
+    external = [*parse_addresses(external_ips, warn), *balancers]
+    sources = truncate(SOURCE_RANGES_MAX, source_ranges(item), "source ranges", warn)
     local = spec.get("externalTrafficPolicy") == "Local" and (kind in ("NodePort", "LoadBalancer") or bool(external))
     affinity = 0
     if spec.get("sessionAffinity") == "ClientIP":
@@ -172,9 +169,9 @@ def service_of(item: Object, warn: Warn = ignore) -> Service:
     return Service(
         namespace=meta["namespace"],
         name=meta["name"],
-        cluster_addresses=() if headless or kind == "ExternalName" else addresses_of(cluster, warn),
+        cluster_addresses=() if headless or kind == "ExternalName" else parse_addresses(cluster, warn),
         external_addresses=() if headless or kind == "ExternalName" else tuple(dict.fromkeys(external)),
-        ports=parse_each(port_of, spec.get("ports"), warn),
+        ports=parse_each(parse_service_port, spec.get("ports"), warn),
         headless=headless,
         external_name=spec.get("externalName", "") if kind == "ExternalName" else "",
         affinity_seconds=affinity,
@@ -198,13 +195,13 @@ def granted_ports(ingress: list[Object]) -> frozenset[tuple[str, int]] | None:
     return frozenset(((port.get("protocol") or "TCP").lower(), port.get("port")) for port in ports) or None
 
 
-def at_most(count: int, values: list[str], what: str, warn: Warn) -> list[str]:
+def truncate(count: int, values: list[str], what: str, warn: Warn) -> list[str]:
     if len(values) > count:
         warn(f"only the first {count} {what} are used")
     return values[:count]
 
 
-def addresses_of(texts: list[str] | None, warn: Warn) -> tuple[str, ...]:
+def parse_addresses(texts: list[str] | None, warn: Warn) -> tuple[str, ...]:
     return parse_each(lambda text: text if CANONICAL_IPV4.fullmatch(text) else str(parse_address(text)), texts, warn)
 
 
@@ -214,14 +211,14 @@ def source_ranges(item: Object) -> list[str]:
     return item.get("spec", {}).get("loadBalancerSourceRanges") or (annotation.split(",") if annotation else [])
 
 
-def port_of(port: Object) -> ServicePort:
+def parse_service_port(port: Object) -> ServicePort:
     """Parse a port of a Service or an EndpointSlice. Raises ValueError."""
     protocol, number = parse_protocol(port.get("protocol")), parse_port(port.get("port"))
     node_port = parse_port(port["nodePort"]) if port.get("nodePort") else 0
     return ServicePort(port.get("name") or "", protocol, number, node_port)
 
 
-def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
+def parse_slice(item: Object, node: str, warn: Warn = ignore) -> Slice:
     """Parse an EndpointSlice object. node: this node's name. Missing conditions have Kubernetes' defaults: ready and
     serving."""
     meta = item["metadata"]
@@ -240,7 +237,7 @@ def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
         return str(address)
 
     numbered = [port for port in item.get("ports") or [] if port.get("port")]
-    ports = [(port.name, port.protocol, port.port) for port in parse_each(port_of, numbered, warn)]
+    ports = [(port.name, port.protocol, port.port) for port in parse_each(parse_service_port, numbered, warn)]
     endpoints = []
     for each in item.get("endpoints") or []:
         conditions = each.get("conditions") or {}
@@ -263,7 +260,7 @@ def slice_of(item: Object, node: str, warn: Warn = ignore) -> Slice:
     return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints))
 
 
-def usable(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:
+def usable_endpoints(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:
     """The endpoints that packets go to: the ready ones, or else those that are still serving while they terminate;
     `local`: only those on this node. Otherwise hints may narrow the choice. zone: that of this node.
 
@@ -273,11 +270,11 @@ def usable(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") 
     ready = [each for each in here if each[0].ready]
     if not ready:
         return [each for each in here if each[0].serving and each[0].terminating]
-    return ready if local else _hinted(ready, zone)
+    return ready if local else _apply_hints(ready, zone)
 
 
-def _hinted(ready: list[tuple[Endpoint, int]], zone: str) -> list[tuple[Endpoint, int]]:
-    """Those meant for this node, else for its zone, else all. A kind of hint counts only if every endpoint has one."""
+def _apply_hints(ready: list[tuple[Endpoint, int]], zone: str) -> list[tuple[Endpoint, int]]:
+    """Prefer endpoints hinted for this node, then for its zone. A kind of hint counts only if all endpoints have it."""
     for_node = [each for each in ready if each[0].for_this_node]
     if for_node and all(endpoint.for_this_node is not None for endpoint, _ in ready):
         return for_node

@@ -15,7 +15,7 @@ from knarr.client.informer import VersionSink
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, describe_error
 from knarr.network.copy_limits import CopyLimit
-from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
 from knarr.network.services import Key
 from knarr.network.values import Warn
 
@@ -56,7 +56,7 @@ class Watch:
     ) -> None:
         self._limit = limit
         self._pacer = pacer or Pacer()
-        self._alarm = Alarm(self._pacer, self._resume)
+        self._resume_timer = ResumeTimer(self._pacer, self._resume)
         self._delayed: dict[str, OrderedDict[Key, bytes]] = {}
         self._first_rejection: tuple[float, int] | None = None
         self._is_lost = False
@@ -101,7 +101,7 @@ class Watch:
         return self._is_lost
 
     def report_conflicts(self, conflicts: dict[Key, str]) -> None:
-        """Takes all current problems that depend on more than one object, and records the new ones."""
+        """Record an Event for each new conflict. The argument has all current ones."""
         for key, message in conflicts.items():
             if self._conflicts.get(key) != message and key in self.sink.versions:
                 self._warn(key, message)
@@ -115,7 +115,7 @@ class Watch:
                     self._handle(key, item)
                 return
             self._delayed[namespace] = OrderedDict()
-            self._alarm.set(self._delayed)
+            self._resume_timer.set(self._delayed)
         self._delayed[namespace][key] = marshal.dumps(item)  # the dicts take ten times as much memory
         if item is None:  # an object that replaces it must come first
             self._delayed[namespace].move_to_end(key)
@@ -125,7 +125,7 @@ class Watch:
             while namespace in self._delayed and not self._pacer.delay(namespace):
                 with self._pacer.charging(namespace):
                     self._handle_next(namespace)
-        self._alarm.set(self._delayed)
+        self._resume_timer.set(self._delayed)
 
     def _handle_delayed(self) -> Iterator[None]:
         for namespace in [key[0] for queue in self._delayed.values() for key in queue]:

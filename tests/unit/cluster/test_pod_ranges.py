@@ -10,7 +10,7 @@ import pytest
 from knarr.cluster import pod_ranges
 from knarr.cluster.checks import network
 from knarr.cluster.refusal import Refusal
-from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combined
+from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, added_ranges, combine_ranges
 
 CONFIG: Any = SimpleNamespace(
     cluster_cidr="10.244.0.0/22", service_cidr="10.96.0.0/16", node_prefix=24, real=True, cri=None
@@ -108,4 +108,4 @@ def test_an_edited_annotation_gives_only_valid_ranges_that_do_not_overlap() -> N
     text, warnings = "10.0.0.0/7,10.2.0.1/23,10.3.0.0/+23,x,10.244.1.0/24,10.9.0.0/16", list[str]()
     added = added_ranges({"metadata": {"annotations": {ANNOTATION: text}}}, warnings.append)
     assert added == (IPv4Network("10.244.1.0/24"), IPv4Network("10.9.0.0/16")) and len(warnings) == 4
-    assert combined("10.244.0.0/16", added) == "10.9.0.0/16,10.244.0.0/16"
+    assert combine_ranges("10.244.0.0/16", added) == "10.9.0.0/16,10.244.0.0/16"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from knarr.network.elements import Chain, Desired, Elements, difference
+from knarr.network.elements import Chain, DesiredState, Elements, difference
 
 
 class KernelModel:
@@ -10,7 +10,7 @@ class KernelModel:
         self.maps: dict[str, dict[str, str]] = {}
         self.chains: set[Chain] = set()
 
-    def follow(self, desired: Desired) -> int:
+    def follow(self, desired: DesiredState) -> int:
         """Returns the number of changed elements. Fails where the kernel would reject the change."""
         changes = desired.take()
         if changes is None:

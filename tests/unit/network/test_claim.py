@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.claim import ALIAS_BYTES_MAX, ClaimError, Found, Mark, is_ours
+from knarr.network.claim import ALIAS_BYTES_MAX, ClaimError, Mark, NamespaceState, is_ours
 
 OURS, THEIRS = Mark("aaaaaaaaaa", "/var/lib/ours"), Mark("bbbbbbbbbb", "/srv/theirs")
 NOBODYS, REFUSED, GONE = "nobody's", "the node of the cluster in /srv/theirs", "pods of the deleted cluster in"
@@ -32,7 +32,7 @@ NOBODYS, REFUSED, GONE = "nobody's", "the node of the cluster in /srv/theirs", "
     ],
 )
 def test_whose_it_is(mark: Mark | None, bound: bool, data: bool, used: bool, expected: str) -> None:
-    found = Found(mark, bound, data, used)
+    found = NamespaceState(mark, bound, data, used)
     if expected in ("ours", NOBODYS):
         assert is_ours(found, OURS.node, "knarr0") is (expected == "ours")
         return

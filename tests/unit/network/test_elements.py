@@ -14,18 +14,27 @@ from knarr.network.elements import (
     FIRST,
     FIRST_LOCAL,
     OUTSIDE,
-    Choice,
+    BalancingChain,
     Elements,
+    affinity_ids,
+    assign_numbers,
     difference,
-    elements_of,
-    ids_of,
     merged,
-    numbered,
+    service_elements,
 )
 from knarr.network.linux import conntrack
-from knarr.network.nft import base, commands_of
+from knarr.network.nft import base, render_commands
 from knarr.network.service_proxy.service_state import State
-from knarr.network.services import Backends, Endpoint, Service, ServicePort, Slice, service_of, slice_of, usable
+from knarr.network.services import (
+    Backends,
+    Endpoint,
+    Service,
+    ServicePort,
+    Slice,
+    parse_service,
+    parse_slice,
+    usable_endpoints,
+)
 
 HTTP = ServicePort("http", "tcp", 80)
 
@@ -44,7 +53,7 @@ def check(made: Elements, **expected: dict[str, str]) -> None:
 
 
 def test_an_address_leads_to_a_draw_among_its_endpoints() -> None:
-    made = elements_of(service(), backends(Endpoint("10.244.0.2"), Endpoint("10.244.0.3")), {})
+    made = service_elements(service(), backends(Endpoint("10.244.0.2"), Endpoint("10.244.0.3")), {})
     check(
         made,
         services={"10.96.0.5 . tcp . 80": "goto of_2"},
@@ -55,14 +64,14 @@ def test_an_address_leads_to_a_draw_among_its_endpoints() -> None:
         hairpin={"10.244.0.2 . 10.244.0.2": "", "10.244.0.3 . 10.244.0.3": ""},
         addresses={"10.96.0.5": ""},
     )
-    assert made.chains == {Choice(2)}
+    assert made.chains == {BalancingChain(2)}
 
 
 def test_without_endpoints_the_address_is_refused() -> None:
-    check(elements_of(service(), Backends(), {}), addresses={"10.96.0.5": ""})
+    check(service_elements(service(), Backends(), {}), addresses={"10.96.0.5": ""})
     node_port = service(ports=(ServicePort("http", "tcp", 80, 30080),))
     check(
-        elements_of(node_port, Backends(), {}),
+        service_elements(node_port, Backends(), {}),
         addresses={"10.96.0.5": ""},
         refused_node_ports={"tcp . 30080": ""},
     )
@@ -70,11 +79,11 @@ def test_without_endpoints_the_address_is_refused() -> None:
 
 def test_a_node_port_is_masqueraded_unless_its_traffic_stays_here() -> None:
     ports = (ServicePort("http", "tcp", 80, 30080),)
-    everywhere = elements_of(service(ports=ports), backends(Endpoint("10.244.0.2")), {})
+    everywhere = service_elements(service(ports=ports), backends(Endpoint("10.244.0.2")), {})
     assert everywhere.maps["node_ports"] == {"tcp . 30080": "goto node_masq_of_1"}
     assert everywhere.maps["node_endpoints"] == {"tcp . 30080 . 0x6c0000": "10.244.0.2 . 8080"}
     behind = backends(Endpoint("10.244.0.2", local=True), Endpoint("10.244.1.2"))
-    here = elements_of(service(ports=ports, external_local=True), behind, {})
+    here = service_elements(service(ports=ports, external_local=True), behind, {})
     assert here.maps["node_ports"] == {"tcp . 30080": "goto node_of_2_here_1"}
     assert here.maps["node_endpoints"] == {
         "tcp . 30080 . 0x6b0000": "10.244.0.2 . 8080",
@@ -84,15 +93,15 @@ def test_a_node_port_is_masqueraded_unless_its_traffic_stays_here() -> None:
     rules = {chain.name: chain.rules() for chain in here.chains}
     assert rules["node_of_2_here_1"] == [f"{OUTSIDE} goto node_local_of_1", "goto node_of_2"]
     assert rules["node_local_of_1"] == ["meta priority set 7143424", "goto pick_node"]
-    balanced = elements_of(service(external_addresses=("10.0.0.1",), balanced=True), behind, {})
+    balanced = service_elements(service(external_addresses=("10.0.0.1",), balanced=True), behind, {})
     assert balanced.maps["services"]["10.0.0.1 . tcp . 80"] == "goto masq_of_2_here_1"
     assert {chain.name for chain in balanced.chains} == {"of_2", "masq_of_2", "masq_of_2_here_1", "local_of_1"}
-    elsewhere = elements_of(
+    elsewhere = service_elements(
         service(external_addresses=("10.0.0.1",), balanced=True), backends(Endpoint("10.1.0.2")), {}
     )
     assert elsewhere.maps["services"]["10.0.0.1 . tcp . 80"] == "goto masq_of_1"
 
-    elsewhere = elements_of(service(ports=ports, external_local=True), backends(Endpoint("10.244.1.2")), {})
+    elsewhere = service_elements(service(ports=ports, external_local=True), backends(Endpoint("10.244.1.2")), {})
     assert f"{OUTSIDE} drop" in [rule for chain in elsewhere.chains for rule in chain.rules()]
 
 
@@ -100,17 +109,17 @@ def test_of_an_external_address_a_service_has_its_ports_only() -> None:
     """It may be the address of a node, where others listen too."""
     outside = service(external_addresses=("192.0.2.10",))
     check(
-        elements_of(outside, Backends(), {}),
+        service_elements(outside, Backends(), {}),
         addresses={"10.96.0.5": ""},
         refused={"192.0.2.10 . tcp . 80": ""},
     )
-    served = elements_of(outside, backends(Endpoint("10.244.0.2")), {})
+    served = service_elements(outside, backends(Endpoint("10.244.0.2")), {})
     assert served.maps["addresses"] == {"10.96.0.5": ""} and "refused" not in served.maps
     assert served.maps["services"]["192.0.2.10 . tcp . 80"] == "goto masq_of_1"
 
 
 def test_a_balancers_address_is_open_to_its_source_ranges_only() -> None:
-    made = service_of(
+    made = parse_service(
         {
             "metadata": {"namespace": "d", "name": "web"},
             "spec": {
@@ -123,7 +132,7 @@ def test_a_balancers_address_is_open_to_its_source_ranges_only() -> None:
             "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.10"}]}},
         }
     )
-    elements = elements_of(made, backends(Endpoint("10.244.0.2")), {})
+    elements = service_elements(made, backends(Endpoint("10.244.0.2")), {})
     [(key, verdict)] = elements.maps["guarded"].items()
     rules = {f"goto {chain.name}": chain.rules() for chain in elements.chains}
     assert key == "192.0.2.10 . tcp . 80" and rules[verdict] == ["ip saddr { 10.0.0.0/8 } return", "drop"]
@@ -132,16 +141,17 @@ def test_a_balancers_address_is_open_to_its_source_ranges_only() -> None:
 def test_headless_external_and_foreign_services_have_no_elements() -> None:
     behind = backends(Endpoint("10.244.0.2"))
     for changes in ({"headless": True}, {"external_name": "x.org"}, {"proxied": False}):
-        check(elements_of(service(**changes), behind, {}))
+        check(service_elements(service(**changes), behind, {}))
 
 
 def test_with_affinity_an_endpoint_keeps_its_id_when_its_number_changes() -> None:
     numbering: dict[str, list[tuple[str, int]]] = {}
     endpoints = [Endpoint(f"10.244.0.{n}") for n in (2, 3, 4)]
     before, after = (
-        elements_of(service(affinity_seconds=60), backends(*behind), numbering) for behind in (endpoints, endpoints[1:])
+        service_elements(service(affinity_seconds=60), backends(*behind), numbering)
+        for behind in (endpoints, endpoints[1:])
     )
-    assert after.chains == {Choice(2, affinity=60, namespace="d")}
+    assert after.chains == {BalancingChain(2, affinity=60, namespace="d")}
     assert after.maps["endpoints"].items() < before.maps["endpoints"].items()
     drawn = [after.maps["ids"][f"10.96.0.5 . tcp . 80 . {number}"] for number in ("0x6b0000", "0x6b0001")]
     reached = [after.maps["endpoints"][f"10.96.0.5 . tcp . 80 . {each}"] for each in drawn]
@@ -151,7 +161,7 @@ def test_with_affinity_an_endpoint_keeps_its_id_when_its_number_changes() -> Non
 def test_endpoints_with_the_same_checksum_get_different_ids(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("knarr.network.elements.crc32", lambda _: 0xFFFFFFFF)
     endpoints = [("10.244.0.2", 80), ("10.244.0.2", 81)]
-    assert len({*ids_of(endpoints, FIRST).values(), *ids_of(endpoints, FIRST_LOCAL).values()}) == 4
+    assert len({*affinity_ids(endpoints, FIRST).values(), *affinity_ids(endpoints, FIRST_LOCAL).values()}) == 4
 
 
 @pytest.mark.parametrize(
@@ -188,11 +198,11 @@ def test_hints_prefer_this_node_then_its_zone(hints: tuple[str, ...], zone: str,
 def test_a_udp_flow_stays_with_a_terminating_endpoint_as_long_as_that_serves(serving: bool) -> None:
     ending = Endpoint("10.244.0.3", ready=False, serving=serving, terminating=True)
     behind = Backends({"a": Slice("d", "a", "web", 4, (("", "udp", 53),), (Endpoint("10.244.0.2"), ending))})
-    made = elements_of(service(ports=(ServicePort("", "udp", 53),)), behind, {})
-    assert made.chains == {Choice(1)}, "new flows go to the ready one"
+    made = service_elements(service(ports=(ServicePort("", "udp", 53),)), behind, {})
+    assert made.chains == {BalancingChain(1)}, "new flows go to the ready one"
     flow = conntrack.Flow(("10.96.0.5", 53), (ending.address, 53))
     targets = conntrack.UdpTargets().update([], difference({}, set(), made).add)
-    assert conntrack.stale(flow, targets) != serving
+    assert conntrack.is_stale_flow(flow, targets) != serving
 
 
 def test_of_two_slices_with_the_same_endpoint_the_one_for_this_node_counts() -> None:
@@ -205,9 +215,9 @@ def test_ready_endpoints_first_then_those_that_still_serve() -> None:
     ending = Endpoint("10.0.0.1", ready=False, serving=True, terminating=True)
     gone = Endpoint("10.0.0.2", ready=False, serving=False, terminating=True)
     ready = Endpoint("10.0.0.3")
-    assert usable([(ending, 1), (ready, 1)], local=False) == [(ready, 1)]
-    assert usable([(ending, 1), (gone, 1)], local=False) == [(ending, 1)]
-    assert usable([(ready, 1)], local=True) == []
+    assert usable_endpoints([(ending, 1), (ready, 1)], local=False) == [(ready, 1)]
+    assert usable_endpoints([(ending, 1), (gone, 1)], local=False) == [(ending, 1)]
+    assert usable_endpoints([(ready, 1)], local=True) == []
 
 
 def test_objects_are_read_as_kubernetes_means_them() -> None:
@@ -222,13 +232,13 @@ def test_objects_are_read_as_kubernetes_means_them() -> None:
             "ports": [{"name": "http", "port": 80, "nodePort": 30080}],
         },
     }
-    read = service_of(item)
+    read = parse_service(item)
     assert read.cluster_addresses == ("10.96.0.5", "fd00::5") and read.external_local
     assert read.affinity_seconds == 10800 and read.ports == (ServicePort("http", "tcp", 80, 30080),)
-    assert service_of({"metadata": item["metadata"], "spec": {"clusterIP": "None", "clusterIPs": ["None"]}}).headless
+    assert parse_service({"metadata": item["metadata"], "spec": {"clusterIP": "None", "clusterIPs": ["None"]}}).headless
     external = {"type": "ExternalName", "externalName": "x.org"}
-    assert service_of({"metadata": item["metadata"], "spec": external}).external_name == "x.org"
-    sliced = slice_of(
+    assert parse_service({"metadata": item["metadata"], "spec": external}).external_name == "x.org"
+    sliced = parse_slice(
         {
             "metadata": {"namespace": "d", "name": "s", "labels": {"kubernetes.io/service-name": "web"}},
             "addressType": "IPv4",
@@ -254,7 +264,7 @@ def test_numbers_are_dense_and_stay(steps: list[list[str]]) -> None:
     numbering: dict[str, list[tuple[str, int]]] = {}
     for step in steps:
         before = list(numbering.get("k", []))
-        after = numbered(numbering, "k", [(Endpoint(a), 80) for a in step])
+        after = assign_numbers(numbering, "k", [(Endpoint(a), 80) for a in step])
         assert sorted(after) == sorted((a, 80) for a in step)
         moved = [each for i, each in enumerate(before) if each in after and after.index(each) != i]
         gone = [each for each in before if each not in after]
@@ -289,9 +299,11 @@ def test_the_first_service_keeps_an_address_that_two_claim() -> None:
 
 def test_commands_delete_before_they_add() -> None:
     changes = difference(
-        {"services": {"a": "goto of_1"}}, {Choice(1)}, Elements({"services": {"a": "goto of_2"}}, {Choice(2)})
+        {"services": {"a": "goto of_1"}},
+        {BalancingChain(1)},
+        Elements({"services": {"a": "goto of_2"}}, {BalancingChain(2)}),
     )
-    assert commands_of(changes) == [
+    assert render_commands(changes) == [
         "add chain ip knarr of_2",
         "add rule ip knarr of_2 ip saddr != @cluster meta mark set meta mark | 0x4000",
         "add rule ip knarr of_2 meta priority set numgen random mod 2 offset 7012352",

@@ -7,7 +7,7 @@ from typing import Any
 
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.merging import Merged, merge
+from knarr.network.merging import MergedMaps, merge
 from knarr.network.service_proxy.service_state import State
 
 from tests.unit.network.kernel_model import KernelModel
@@ -17,7 +17,7 @@ PARTS = st.dictionaries(st.sampled_from("mn"), st.dictionaries(st.sampled_from("
 
 @given(st.lists(st.lists(st.tuples(st.sampled_from("123"), PARTS), max_size=3), max_size=8))
 def test_the_changes_lead_to_the_merge_of_all_parts(rounds: list[list[tuple[str, Any]]]) -> None:
-    merged, parts, entries = Merged[str](), dict[str, Any](), dict[tuple[str, str], str]()
+    merged, parts, entries = MergedMaps[str](), dict[str, Any](), dict[tuple[str, str], str]()
     assert merged.take() is None
     for puts in rounds:
         for owner, part in puts:

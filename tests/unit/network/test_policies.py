@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.elements import Elements
-from knarr.network.policy.policies import RULES_MAX, Gate, joined, pod_at, pod_of
+from knarr.network.policy.policies import RULES_MAX, PolicyChain, merge_ranges, parse_pod, parse_pod_at
 from knarr.network.policy.policy_state import State
 
 NODE = "here"
@@ -148,12 +148,12 @@ def test_policies_of_one_pod_add_up() -> None:
     [{"spec": {"hostNetwork": True}}, {"phase": "Succeeded"}, {"podIPs": []}, {"podIPs": [{"ip": "fd00::1"}]}],
 )
 def test_pods_without_an_address_of_their_own_do_not_count(changes: dict[str, Any]) -> None:
-    assert pod_of(pod("web", "10.244.0.2", **changes), NODE) is None
+    assert parse_pod(pod("web", "10.244.0.2", **changes), NODE) is None
 
 
 @given(st.lists(st.tuples(st.integers(1, 40), st.integers(0, 9)).map(lambda pair: (pair[0], sum(pair)))))
 def test_joined_ranges_have_the_same_numbers_and_do_not_overlap(ranges: list[tuple[int, int]]) -> None:
-    made = joined(ranges)
+    made = merge_ranges(ranges)
     numbers = [number for first, last in made for number in range(first, last + 1)]
     assert numbers == sorted({number for first, last in ranges for number in range(first, last + 1)})
 
@@ -199,7 +199,7 @@ def test_the_order_of_changes_does_not_matter(changes: list[tuple[str, int, bool
 
 def test_pods_with_the_same_rules_share_a_chain() -> None:
     made = settled([policy(podSelector={})], [pod("a", "10.244.0.2"), pod("b", "10.244.0.3")])
-    assert made.chains == {Gate("ingress", ())}
+    assert made.chains == {PolicyChain("ingress", ())}
 
 
 @pytest.mark.parametrize(
@@ -228,7 +228,7 @@ def test_a_new_sandbox_does_not_inherit_the_rights_of_its_address() -> None:
     state.put_policy(policy("open", policyTypes=["Egress"], podSelector={"matchLabels": {"app": "old"}}, egress=[{}]))
     state.put_pod(pod("old", "10.244.0.2"))
     assert rules_of(state.settle().whole(), "egress", "10.244.0.2") == ["return", "drop"]
-    state.set_running([pod_at(pod("new", "", podIPs=[]), "10.244.0.2", here=True)])
+    state.set_running([parse_pod_at(pod("new", "", podIPs=[]), "10.244.0.2", here=True)])
     assert rules_of(state.settle().whole(), "egress", "10.244.0.2") == ["drop"]
 
 

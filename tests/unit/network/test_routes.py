@@ -12,17 +12,17 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 from knarr.network.merging import compare, merge
-from knarr.network.pod_routes.routes import TUNNEL, Here, Peer, entries_of, ordered, peer_of
+from knarr.network.pod_routes.routes import TUNNEL, LocalNode, Peer, order_changes, parse_peer, route_entries
 
-HERE = Here(IPv4Address("192.168.1.10"), (IPv4Network("10.244.0.0/24"),), IPv4Network("192.168.1.0/24"), 1500)
+HERE = LocalNode(IPv4Address("192.168.1.10"), (IPv4Network("10.244.0.0/24"),), IPv4Network("192.168.1.0/24"), 1500)
 
 
 def peer(name: str, address: str, *ranges: str) -> Peer:
     return Peer(name, IPv4Address(address), tuple(map(IPv4Network, ranges)))
 
 
-def wanted(here: Here, peers: list[Peer]) -> dict[str, dict[str, str]]:
-    return merge(entries_of(here, each) for each in sorted(peers))
+def wanted(here: LocalNode, peers: list[Peer]) -> dict[str, dict[str, str]]:
+    return merge(route_entries(here, each) for each in sorted(peers))
 
 
 def test_neighbours_are_routed_to_and_others_tunnelled_to() -> None:
@@ -46,11 +46,11 @@ def test_nodes_are_read() -> None:
         return {"metadata": {"name": "n"}, "spec": spec, "status": {"addresses": listed}}
 
     read = peer("n", "192.168.1.11", "10.244.1.0/24")
-    assert peer_of(node(["fd00::1", "192.168.1.11"], podCIDR="10.244.1.0/24")) == read
-    assert peer_of(node(["192.168.1.11"], podCIDRs=["10.244.1.0/24", "fd01::/64"])) == read
-    assert peer_of(node(["192.168.1.11"])) is None, "a node without pods of its own"
-    assert peer_of(node(["127.0.0.1"], podCIDR="10.244.1.0/24")) is None, "one that nobody else can reach"
-    assert peer_of({"metadata": {"name": "n"}}) is None
+    assert parse_peer(node(["fd00::1", "192.168.1.11"], podCIDR="10.244.1.0/24")) == read
+    assert parse_peer(node(["192.168.1.11"], podCIDRs=["10.244.1.0/24", "fd01::/64"])) == read
+    assert parse_peer(node(["192.168.1.11"])) is None, "a node without pods of its own"
+    assert parse_peer(node(["127.0.0.1"], podCIDR="10.244.1.0/24")) is None, "one that nobody else can reach"
+    assert parse_peer({"metadata": {"name": "n"}}) is None
 
 
 peers = st.dictionaries(st.integers(1, 6), st.sampled_from(["192.168.1.", "192.168.2.", "192.168.3."]), max_size=6).map(
@@ -62,7 +62,7 @@ peers = st.dictionaries(st.integers(1, 6), st.sampled_from(["192.168.1.", "192.1
 def test_changes_lead_from_one_state_to_the_other(before: list[Peer], after: list[Peer]) -> None:
     old, new = wanted(HERE, before), wanted(HERE, after)
     state = {name: dict(old.get(name, {})) for name in ("routes", "neighbours", "forwards")}
-    for name, key, _, value in ordered(compare(old, new)):
+    for name, key, _, value in order_changes(compare(old, new)):
         if value is None:
             del state[name][key]
         else:
@@ -70,4 +70,4 @@ def test_changes_lead_from_one_state_to_the_other(before: list[Peer], after: lis
         gateways = {via.split()[0] for via in state["routes"].values() if via.endswith(TUNNEL)}
         assert gateways <= state["neighbours"].keys(), "a gateway is known as long as it is used"
     assert {name: entries for name, entries in state.items() if entries} == new
-    assert not ordered(compare(new, new))
+    assert not order_changes(compare(new, new))

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 from knarr import _core
 from knarr.network.policy.enforcer import POD_FIELDS
 from knarr.network.policy.label_selector import LabelSelector
-from knarr.network.policy.policies import pod_of
+from knarr.network.policy.policies import parse_pod
 from knarr.network.policy.policy_state import State
-from knarr.network.policy.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduced, selector_text
+from knarr.network.policy.scopes import NAMESPACES_MAX, SCOPES_MAX, Scope, reduce_scopes, selector_text
 from knarr.pods import selects
 
 from tests.unit.network.kernel_model import KernelModel
@@ -55,8 +55,8 @@ def test_only_the_peers_of_this_nodes_pods_are_watched(spec: dict[str, Any], sco
 
 
 def test_too_many_scopes_become_wider_ones() -> None:
-    assert reduced(Scope("d", f"a={n}") for n in range(SCOPES_MAX + 1)) == {Scope("d")}
-    assert reduced(Scope(f"n{n}", "a=b") for n in range(SCOPES_MAX + 1)) == {Scope()}
+    assert reduce_scopes(Scope("d", f"a={n}") for n in range(SCOPES_MAX + 1)) == {Scope("d")}
+    assert reduce_scopes(Scope(f"n{n}", "a=b") for n in range(SCOPES_MAX + 1)) == {Scope()}
 
 
 KEYS = st.sampled_from(["a", "example.com/b", "in"])
@@ -128,7 +128,7 @@ class Node:
             where = {"namespace": namespace, "node": NODE if number < 2 else "there"}
             item = content and pod(f"p{number}", f"10.244.0.{content[1]}", labels=content[0], **where)
             if kind == "sandbox":
-                state.set_running([pod_of(item, NODE)] if item else [])
+                state.set_running([parse_pod(item, NODE)] if item else [])
             elif number < 2:
                 state.put_pod(item) if item else state.remove_pod((namespace, f"p{number}"))
             else:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from knarr.network.elements import Elements, difference, elements_of, split_by_port
+from knarr.network.elements import Elements, difference, service_elements, split_by_port
 from knarr.network.pacing import BURST_CPU_SECONDS, Pacer
 from knarr.network.service_proxy import service_state
 from knarr.network.service_proxy.service_limits import fit
@@ -33,7 +33,7 @@ def test_a_service_never_has_more_elements_than_its_limit(
     behind = tuple(Endpoint(f"10.244.0.{n}", local=n % 2 == 0, ready=n % 3 != 1) for n in range(endpoints))
     part = Slice("d", "a", "s", 4, tuple((each.name, "udp", each.port) for each in own), behind)
     fitted = fit(service, Backends({"a": part}), limit)
-    maps = elements_of(fitted.service, fitted.backends, {}).maps
+    maps = service_elements(fitted.service, fitted.backends, {}).maps
     assert sum(map(len, maps.values())) <= fitted.entries <= limit
     assert bool(fitted.omitted) == (fitted.needed > limit)
     assert "services" in maps or not endpoints or limit < 250, "what fits goes on working"
@@ -90,7 +90,7 @@ def test_a_namespace_that_has_used_up_its_time_delays_only_its_own_services() ->
 
 def test_the_numbering_forgets_ports_that_a_service_no_longer_has() -> None:
     numbering = {"old/tcp/80 internal": [("10.244.0.2", 80)]}
-    elements_of(Service("d", "s", ("10.96.0.5",), ports=(ServicePort("new", "tcp", 80),)), Backends(), numbering)
+    service_elements(Service("d", "s", ("10.96.0.5",), ports=(ServicePort("new", "tcp", 80),)), Backends(), numbering)
     assert not numbering
 
 
@@ -99,7 +99,7 @@ def test_a_large_change_is_split_between_ports() -> None:
         ports = tuple(ServicePort(f"p{n}", "tcp", n) for n in (80, 81, 82))
         endpoints = tuple(Endpoint(f"10.244.0.{n}") for n in hosts)
         part = Slice("d", "a", "s", 4, tuple((each.name, "tcp", each.port) for each in ports), endpoints)
-        return elements_of(Service("d", "s", ("10.96.0.5",), ports=ports), Backends({"a": part}), {})
+        return service_elements(Service("d", "s", ("10.96.0.5",), ports=ports), Backends({"a": part}), {})
 
     changes = difference(with_endpoints(1, 2, 3).maps, set(), with_endpoints(4, 5))
     parts = split_by_port(changes, 2)

@@ -7,7 +7,7 @@ import re
 import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
-from knarr.network.services import SOURCE_RANGES_ANNOTATION, service_of
+from knarr.network.services import SOURCE_RANGES_ANNOTATION, parse_service
 from knarr.network.values import CANONICAL_IPV4, ignore, parse_address, parse_each, parse_network
 
 
@@ -46,7 +46,7 @@ def test_parsed_values_contain_no_syntax(text: str) -> None:
 def test_the_source_ranges_annotation_restricts_a_load_balancer(
     field: list[str], annotation: str, allowed: tuple[str, ...] | None
 ) -> None:
-    service = service_of(
+    service = parse_service(
         {
             "metadata": {"namespace": "d", "name": "s", "annotations": {SOURCE_RANGES_ANNOTATION: annotation}},
             "spec": {"type": "LoadBalancer", "loadBalancerSourceRanges": field},

@@ -10,7 +10,7 @@ _SIGNALS = ("nodefs.available", "imagefs.available")
 MARGIN_BYTES_MAX = 1 << 30
 """The store keeps this far from the eviction thresholds, or 2 % of a small disk: others write between two checks."""
 FLOOR_BYTES_MAX = 16 << 20
-"""So much, or 0.1 % of a small disk, stays even under pressure, because the latest lines may explain it."""
+"""The store keeps this much, or 0.1 % of a small disk, even under pressure: the latest lines may explain it."""
 
 
 def budget(max_bytes: int, used_bytes: int, disk: Seen, thresholds: Mapping[str, str]) -> int:

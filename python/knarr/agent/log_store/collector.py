@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS = 5.0
 """How often the free space and the collector's health are checked."""
 THREADS = 4
-"""For each of two kinds of calls. They take turns at the store's lock, so together they use one core."""
+"""Tracking and draining each have this many. They take turns at the store's lock, so together they use one core."""
 
 
 @dataclass
@@ -44,7 +44,7 @@ class _Log:
     source: LogSource
     running: bool
     tracking: Future[None] | None = None
-    """The last call that tells the store. It reads the other fields when it runs."""
+    """The last call of the store's `track`. It reads the other fields when it runs."""
 
 
 @dataclass
@@ -73,7 +73,7 @@ class LogCollector:
         self._shippers: list[Shipper] = []
 
     async def open(self) -> None:
-        """Before the first pod is touched. If it fails, `run` tries again."""
+        """Open the store, before the first pod is synced. If it fails, `run` tries again."""
         settings = self._config.logs
         if settings is None or not settings.collect or self.store is not None:
             return
@@ -84,10 +84,10 @@ class LogCollector:
             return
         self.store = store
         for component, path in self._config.own_logs.items():
-            self._tell_store(_Log(path, LogSource(component=component), True))
+            self._submit_tracking(_Log(path, LogSource(component=component), True))
         for pod in self._pods.values():
             for each in pod.logs.values():
-                self._tell_store(each)
+                self._submit_tracking(each)
         store.start()
 
     async def run(self) -> None:
@@ -152,12 +152,12 @@ class LogCollector:
     # Containers
 
     async def expect(self, pod: Mapping[str, Any], name: str, attempt: int) -> None:
-        """Before a container starts, so that its lines are found even if the agent dies and the pod is deleted."""
+        """Register a log before its container starts, so that it is found even after a crash and a deletion."""
         if (tracking := self._track(pod, name, attempt, running=True)) is not None:
             await asyncio.shield(asyncio.wrap_future(tracking))
 
     def observe(self, pod: Mapping[str, Any], containers: Iterable[Container]) -> None:
-        """The pod's labels or the states of its containers may have changed."""
+        """Update the store after the pod's labels or the states of its containers have changed."""
         for container in containers:
             self._track(pod, container.name, container.attempt, container.state is not ContainerState.EXITED)
 
@@ -172,10 +172,10 @@ class LogCollector:
             return None
         else:  # the spec may have a new image by now
             known.source, known.running = replace(source, image=known.source.image), running
-        self._tell_store(known)
+        self._submit_tracking(known)
         return known.tracking
 
-    def _tell_store(self, entry: _Log) -> None:
+    def _submit_tracking(self, entry: _Log) -> None:
         """At most one call waits for each log, however fast its pod changes."""
         store, last = self.store, entry.tracking
         if store is not None and (last is None or last.running() or last.done()):
@@ -191,13 +191,13 @@ class LogCollector:
         return self._logs_dir.joinpath(log_dir_name(pod), name, f"{attempt}.log")
 
     async def flush(self, path: Path) -> None:
-        """Before a rotation, which compresses and removes older files."""
+        """Store a log's lines before a rotation, which compresses and removes older files."""
         if self.store is not None:
             await self._drain(self.store.flush, path)
 
     @asynccontextmanager
     async def removing(self, pod: Mapping[str, Any], containers: Iterable[Container]) -> AsyncIterator[None]:
-        """Around the removal of containers from the runtime. Docker removes their logs with them."""
+        """Store the last lines before the block removes the containers, because Docker removes their logs too."""
         containers = list(containers) if self._config.real else []
         self.observe(pod, containers)
         paths = [self._path(pod, each.name, each.attempt) for each in containers]
@@ -206,12 +206,12 @@ class LogCollector:
         await self._remove(paths)
 
     def pod_directories(self, uid: str = "") -> dict[str, Path]:
-        """By the uids of their pods."""
+        """The log directories, by the uids of their pods."""
         found = {path.name.rpartition("_")[2]: path for path in self._logs_dir.glob("*_*_*")}
         return {key: path for key, path in found.items() if uid in ("", key)}
 
     async def finish_pod(self, uid: str) -> None:
-        """Before the sandboxes of a pod are removed of which nothing else is known."""
+        """Store the last lines of an orphaned pod, before its sandboxes are removed."""
         await self._finish(list(self.pod_directories(uid).values()))
 
     async def remove_pod(self, uid: str) -> None:
@@ -228,7 +228,7 @@ class LogCollector:
                 await self._drain(store.finish, path)
 
     async def _drain(self, method: Callable[[Path], None], path: Path) -> None:
-        call = partial(_logging_errors, partial(method, path))
+        call = partial(_call_and_log_errors, partial(method, path))
         await asyncio.wrap_future(self._draining.submit_for(self._namespace(path), call))
 
     async def _remove(self, paths: list[Path]) -> None:
@@ -242,14 +242,14 @@ class LogCollector:
                 self._submit(self._namespace(path), partial(self.store.forget, path))
 
     def _submit(self, namespace: str, call: Callable[[], None]) -> Future[None]:
-        return self._queue.submit_for(namespace, partial(_logging_errors, call))
+        return self._queue.submit_for(namespace, partial(_call_and_log_errors, call))
 
     async def _wait(self, namespace: str, call: Callable[[], None]) -> None:
         await asyncio.wrap_future(self._submit(namespace, call))
 
 
 def collect_last_lines(config: AgentConfig) -> None:
-    """Without an agent, before all containers are removed. Blocks."""
+    """Store the last lines while no agent runs, before all containers are removed. Blocks."""
     if not config.log_store_dir.exists():
         return
 
@@ -260,7 +260,7 @@ def collect_last_lines(config: AgentConfig) -> None:
         finally:
             store.close()
 
-    _logging_errors(collect)
+    _call_and_log_errors(collect)
 
 
 def _open(config: AgentConfig, max_bytes: int, max_age_seconds: int) -> LogStore:
@@ -269,7 +269,7 @@ def _open(config: AgentConfig, max_bytes: int, max_age_seconds: int) -> LogStore
     return LogStore(config.log_store_dir, config.node_name, max_bytes, max_age_seconds)
 
 
-def _logging_errors(call: Callable[[], None]) -> None:
+def _call_and_log_errors(call: Callable[[], None]) -> None:
     try:
         call()
     except OSError as error:
@@ -277,7 +277,7 @@ def _logging_errors(call: Callable[[], None]) -> None:
 
 
 def _remove_files(path: Path) -> None:
-    """A pod's directory, or a container's log with its rotated files."""
+    """Remove a pod's directory, or a container's log with its rotated files."""
     with suppress(OSError):
         for each in [path, *(path.parent.glob(f"{path.name}.*") if path.suffix == ".log" else ())]:
             tree.remove(each)

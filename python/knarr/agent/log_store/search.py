@@ -23,7 +23,7 @@ SEARCHES_MAX = 128
 """Searches that read stored lines at a time, each with some 8 MiB. One user has fewer, even at several masters."""
 FOLLOWERS_MAX = 256
 NAMESPACE_SEARCHES_MAX = 64
-"""Of both kinds. A node does not know who searches, but a master has authorized that user for the namespace."""
+"""It includes followers. The limit is by namespace, because a node does not know which user searches."""
 THREADS = 2
 """The searches in one namespace share one of them. Those in all namespaces or in knarr's own logs have one more."""
 NAMESPACE_CORES = 0.2

@@ -42,7 +42,7 @@ SAVE_SECONDS = 5.0
 REJECTION_SHOWN_SECONDS = 60.0
 DEFAULT_TAG: Final = "kubernetes"
 _SPLITS_MAX: Final = 256
-"""For each namespace in a rejected batch. That singles out at least 18 bad lines; then parts are dropped whole."""
+"""How often a namespace's rejected lines are split. This finds at least 18 bad lines; then whole parts are dropped."""
 _STREAM_FIELDS: Final = (
     "knarr.format,knarr.component,kubernetes.host,kubernetes.namespace_name,kubernetes.pod_name,"
     "kubernetes.container_name"
@@ -168,7 +168,7 @@ class Shipper:
                 await self._send(export, 0, 0)
             ends = [0, *accumulate(export.namespace_lines())]
             if len(ends) > 2 and stop - start == ends[-1]:
-                return await self._deliver_apart(export, ends)
+                return await self._deliver_by_namespace(export, ends)
             if stop - start > 1 and self._splits_left:
                 self._splits_left -= 1
                 middle = (start + stop) // 2
@@ -178,8 +178,8 @@ class Shipper:
             self._rejection = f"it rejects some lines: {reason}", time.monotonic() + REJECTION_SHOWN_SECONDS
         return rejected
 
-    async def _deliver_apart(self, export: LogExport, ends: list[int]) -> int:
-        """Each namespace by itself, so that none loses lines for the bad ones of another."""
+    async def _deliver_by_namespace(self, export: LogExport, ends: list[int]) -> int:
+        """Bad lines of one namespace must not cost another namespace its lines."""
         rejected = 0
         for start, stop in pairwise(ends):
             self._splits_left = _SPLITS_MAX

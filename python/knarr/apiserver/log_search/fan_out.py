@@ -105,7 +105,7 @@ class FanOut:
 
     async def _live(self) -> Source:
         waiting = {asyncio.create_task(self._next(node)): node for node in self._sources}
-        crowded = False
+        has_too_many_nodes = False
         try:
             while True:
                 self._nodes.refresh()
@@ -114,8 +114,8 @@ class FanOut:
                 for node in joined[:room]:
                     self._sources[node] = self._source(node, None)
                     waiting[asyncio.create_task(self._next(node))] = node
-                if len(joined) > room and not crowded:
-                    self._partial = crowded = True
+                if len(joined) > room and not has_too_many_nodes:
+                    self._partial = has_too_many_nodes = True
                     yield Notice("", "TooManyNodes", f"a search reaches at most {NODES_MAX} nodes")
                 if not waiting:
                     await asyncio.sleep(_REFRESH_SECONDS)

@@ -113,7 +113,7 @@ class NodeDecoder:
             if lines:
                 yield lines
                 lines = []
-            yield self._other(record)
+            yield self._parse_control_record(record)
         if lines:
             yield lines
 
@@ -129,7 +129,7 @@ class NodeDecoder:
             and _RESERVED.isdisjoint(record)
         )
 
-    def _other(self, record: Record) -> Notice | Mark:
+    def _parse_control_record(self, record: Record) -> Notice | Mark:
         match record:
             case {"time": _}:
                 pass
@@ -144,7 +144,7 @@ class NodeDecoder:
 
 
 def _source_fields(text: bytes) -> bytes:
-    """What stands between a line's time and its message. Empty unless both are valid, and the message ends the line."""
+    """The fields between a line's time and its message. Empty unless both are valid, and the message ends the line."""
     head, at = _TIME.match(text), text.rfind(_MESSAGE_KEY + b'"')
     if head is None or at < 0:
         return b""

@@ -36,7 +36,7 @@ TAIL_BYTES_MAX = 16 << 20
 POLL_SECONDS = 1.0
 _SECOND: Final = 10**9
 _TIMEOUT_SECONDS: Final = 120.0
-_SKEW: Final = 60 * _SECOND
+_CLOCK_SKEW_MAX: Final = 60 * _SECOND
 """How much the clocks of hosts may differ, as when they join."""
 _LATENESS_MAX: Final = 900 * _SECOND
 """A followed search shows lines that reach VictoriaLogs at most this long after they were written."""
@@ -65,11 +65,11 @@ async def search(store: LogEndpoint, query: LogQuery) -> AsyncGenerator[bytes, N
                     yield b"".join(records)
     except (StoreError, CredentialsError) as error:
         partial = True
-        yield _unavailable(error)
+        yield _unavailable_notice(error)
     yield end(partial=partial)
 
 
-def _unavailable(error: Exception) -> bytes:
+def _unavailable_notice(error: Exception) -> bytes:
     return Notice("", "StoreUnavailable", f"VictoriaLogs cannot be searched: {error}").encode()
 
 
@@ -92,7 +92,7 @@ class _Client:
         span, size = stop - start, min(size or PAGE_ROWS_MAX, PAGE_ROWS_MAX)
         while start < stop:
             low, high = (max(start, stop - span), stop) if backwards else (start, min(stop, start + span))
-            selection = f"{among} {_between(low, high)}"
+            selection = f"{among} {_time_filter(low, high)}"
             rows, fill = await self._page(selection, size)
             if fill >= 1:
                 rows, fill = await self._page(f"{selection} | sort by (_time){' desc' * backwards}", size)
@@ -101,7 +101,7 @@ class _Client:
                 first, last = rows[0][0], rows[-1][0]
                 if first == last:
                     low, high = last, last + 1
-                    rows, _ = await self._rows(f"{among} {_between(low, high)}", math.inf)
+                    rows, _ = await self._rows(f"{among} {_time_filter(low, high)}", math.inf)
                 else:
                     low, high = (last + 1, high) if backwards else (low, last)
                     rows = [row for row in rows if row[0] != last]
@@ -113,7 +113,7 @@ class _Client:
             yield sorted({row[:3]: row for row in rows if row[3]}.values())
 
     async def batches(self, sent_since: int, start: int, stop: int) -> Batches:
-        text = f"knarr.sent:>={sent_since // 1000} {_between(start, stop)} | stats by (knarr.sent) count() rows"
+        text = f"knarr.sent:>={sent_since // 1000} {_time_filter(start, stop)} | stats by (knarr.sent) count() rows"
         found: Batches = {}
         async with aclosing(self._response(text)) as chunks:
             async for chunk in chunks:
@@ -203,15 +203,15 @@ class _Search:
             except StoreError as error:
                 if not failing:
                     failing = True
-                    yield _unavailable(error)
+                    yield _unavailable_notice(error)
 
     def _range(self, earliest: int) -> tuple[int, int]:
-        latest, until = time.time_ns() + _SKEW, self._query.until
+        latest, until = time.time_ns() + _CLOCK_SKEW_MAX, self._query.until
         return min(max(self._query.since or 0, earliest), latest), latest if until is None else min(until, latest)
 
     async def _batches(self, polled: int) -> Batches:
         start, stop = self._range(polled - _LATENESS_MAX)
-        return await self._client.batches(polled - _SKEW, start, stop) if start < stop else {}
+        return await self._client.batches(polled - _CLOCK_SKEW_MAX, start, stop) if start < stop else {}
 
     async def _stored(self, start: int, stop: int) -> AsyncGenerator[list[Row], None]:
         count, limit = self._query.tail, self._query.limit
@@ -243,7 +243,7 @@ class _Search:
         return fresh
 
 
-def _between(start: int, stop: int) -> str:
+def _time_filter(start: int, stop: int) -> str:
     return f"_time:[{_format_time(start)}, {_format_time(stop)})"
 
 

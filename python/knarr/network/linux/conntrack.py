@@ -89,7 +89,7 @@ def _destination(name: str, key: str) -> Address | None:
     return (words[0], int(words[2])) if name == "endpoints" else ("", int(words[1]))
 
 
-def stale(flow: Flow, wanted: Targets) -> bool:
+def is_stale_flow(flow: Flow, wanted: Targets) -> bool:
     """Whether its endpoint no longer belongs to the Service that its client uses."""
     ends = wanted.get(flow.sent_to)
     if ends is None and (flow.answered_by != flow.sent_to or flow.stranded):
@@ -97,10 +97,10 @@ def stale(flow: Flow, wanted: Targets) -> bool:
     return ends is not None and flow.answered_by not in ends
 
 
-def forget(is_stale: Callable[[Flow], bool]) -> int:
+def delete_flows(is_stale: Callable[[Flow], bool]) -> int:
     """Delete the stale flows in the kernel; returns their number. Raises OSError."""
     with connect() as kernel:
-        found = [flow for flow in flows(request(kernel, GET, DUMP)) if is_stale(flow)]
+        found = [flow for flow in parse_flows(request(kernel, GET, DUMP)) if is_stale(flow)]
         for flow in found:
             try:
                 list(request(kernel, DELETE, ACK, flow.original))
@@ -109,17 +109,17 @@ def forget(is_stale: Callable[[Flow], bool]) -> int:
     return len(found)
 
 
-def flows(entries: Iterable[bytes]) -> Iterator[Flow]:
+def parse_flows(entries: Iterable[bytes]) -> Iterator[Flow]:
     """The UDP flows among the kernel's entries, which are given as attributes."""
     for entry in entries:
         tuples = dict(attributes(entry))
-        original, reply = _end(tuples[ORIGINAL], DESTINATION), _end(tuples[REPLY], SOURCE)
-        if original and reply and (client := _end(tuples[ORIGINAL], SOURCE)):
+        original, reply = _tuple_address(tuples[ORIGINAL], DESTINATION), _tuple_address(tuples[REPLY], SOURCE)
+        if original and reply and (client := _tuple_address(tuples[ORIGINAL], SOURCE)):
             stranded = not int.from_bytes(tuples[STATUS]) & (SEEN_REPLY | SOURCE_NAT)
             yield Flow(original, reply, attribute(ORIGINAL | NESTED, tuples[ORIGINAL]), client[0], stranded)
 
 
-def _end(value: bytes, which: int) -> Address | None:
+def _tuple_address(value: bytes, which: int) -> Address | None:
     """The source or the destination of a tuple; None if it is not UDP."""
     parts = dict(attributes(value))
     address, proto = dict(attributes(parts[IP])), dict(attributes(parts[PROTO]))

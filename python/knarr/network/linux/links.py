@@ -54,7 +54,7 @@ def links(*arguments: str) -> list[dict[str, Any]]:
     return ip_json("link", *arguments)
 
 
-def batch(tool: str, lines: list[str]) -> None:
+def run_batch(tool: str, lines: list[str]) -> None:
     """Run all lines with `ip` or `bridge`, in one process. Continues after errors. Raises OSError with the tool's
     message."""
     if not lines:

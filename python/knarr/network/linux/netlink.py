@@ -46,7 +46,7 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 
 def error_number(body: bytes) -> int:
-    """Of a message of the type ERROR; 0 for an acknowledgement."""
+    """The errno in a message of the type ERROR; 0 for an acknowledgement."""
     return -int(struct.unpack_from("=i", body)[0])
 
 

@@ -12,7 +12,7 @@ import ipaddress
 from collections.abc import Sequence
 
 from knarr.network.elements import Difference, Elements
-from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, forget_flows
+from knarr.network.nft import LOOPBACK_GUARD, ClusterTable, Nft, delete_stale_flows
 from knarr.network.pod_routes.pod_ranges import networks
 from knarr.network.pod_routes.routes import TUNNEL
 
@@ -73,7 +73,7 @@ class MasqueradeTable(ClusterTable):
         def is_pod(address: str) -> bool:
             return any(ipaddress.ip_address(address) in each for each in ranges)
 
-        forget_flows(lambda flow: flow.stranded and is_pod(flow.client) and not is_pod(flow.answered_by[0]))
+        delete_stale_flows(lambda flow: flow.stranded and is_pod(flow.client) and not is_pod(flow.answered_by[0]))
 
     def configure(self, cidrs: Sequence[str]) -> None:
         """Raises NftError."""

@@ -9,7 +9,7 @@ from typing import Any
 from knarr.client import Client
 from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch
-from knarr.network.pod_routes.routes import VXLAN_PORT, Peer, peer_of
+from knarr.network.pod_routes.routes import VXLAN_PORT, Peer, parse_peer
 from knarr.network.pod_routes.routing import Router
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Key
@@ -61,7 +61,7 @@ class PodRoutes:
 
     def _put(self, node: dict[str, Any], warn: Warn) -> None:
         self._on_node(node["metadata"]["name"], node)
-        self._pending[node["metadata"]["name"]] = peer_of(node, warn)
+        self._pending[node["metadata"]["name"]] = parse_peer(node, warn)
 
     def _remove(self, key: Key) -> None:
         self._on_node(key[1], None)

@@ -42,6 +42,6 @@ def networks(cluster_cidr: str) -> list[IPv4Network]:
     return [IPv4Network(each, strict=False) for each in cluster_cidr.split(",")]
 
 
-def combined(configured: str, added: tuple[IPv4Network, ...]) -> str:
+def combine_ranges(configured: str, added: tuple[IPv4Network, ...]) -> str:
     """The `cluster_cidr` with all ranges. They do not overlap, which nftables requires."""
     return ",".join(map(str, collapse_addresses([*networks(configured), *added])))

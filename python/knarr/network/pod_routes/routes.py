@@ -46,7 +46,7 @@ class Peer(NamedTuple):
     ranges: tuple[IPv4Network, ...]
 
 
-class Here(NamedTuple):
+class LocalNode(NamedTuple):
     """This node: its address, its own ranges, the network segment of its address, and the MTU of that link.
     links: the indexes of all links in that segment."""
 
@@ -58,7 +58,7 @@ class Here(NamedTuple):
     links: tuple[int, ...] = ()
 
 
-def peer_of(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
+def parse_peer(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
     """Parse a Node object; None if it has no IPv4 address or range."""
     spec, status = node.get("spec") or {}, node.get("status") or {}
     cidrs = spec.get("podCIDRs") or ([spec["podCIDR"]] if spec.get("podCIDR") else [])
@@ -70,7 +70,7 @@ def peer_of(node: Mapping[str, Any], warn: Warn = ignore) -> Peer | None:
     return None
 
 
-def why_unroutable(here: Here, peer: Peer, cluster: Sequence[IPv4Network]) -> str:
+def why_unroutable(here: LocalNode, peer: Peer, cluster: Sequence[IPv4Network]) -> str:
     """Why the kernel would reject the routes to this node's pods, or they would divert other traffic; "" if not."""
     address, segment = peer.address, here.segment
     edges = (segment.network_address, segment.broadcast_address) if segment.prefixlen < 31 else ()
@@ -85,7 +85,7 @@ def hardware_address(address: IPv4Address) -> str:
     return (b"\x0a\x6b" + address.packed).hex(":")
 
 
-def entries_of(here: Here, peer: Peer) -> dict[str, dict[str, str]]:
+def route_entries(here: LocalNode, peer: Peer) -> dict[str, dict[str, str]]:
     """The entries for the routes from here to the pods of another node, by map."""
     made: dict[str, dict[str, str]] = {}
     for network in peer.ranges:
@@ -101,6 +101,6 @@ def entries_of(here: Here, peer: Peer) -> dict[str, dict[str, str]]:
     return made
 
 
-def ordered(changes: Iterable[Change[str]]) -> list[Change[str]]:
+def order_changes(changes: Iterable[Change[str]]) -> list[Change[str]]:
     """A route is added after the entries that it needs, and removed before them."""
     return sorted(changes, key=lambda change: 1 if change.map == ROUTES else 2 if change.after is None else 0)

@@ -16,8 +16,8 @@ from ipaddress import IPv4Network
 from typing import Any
 
 from knarr.network.linux import netlink
-from knarr.network.linux.links import batch, ip, ip_json
-from knarr.network.merging import Maps, Merged, compare
+from knarr.network.linux.links import ip, ip_json, run_batch
+from knarr.network.merging import Maps, MergedMaps, compare
 from knarr.network.pod_routes import rtnetlink
 from knarr.network.pod_routes.pod_ranges import networks
 from knarr.network.pod_routes.routes import (
@@ -28,11 +28,11 @@ from knarr.network.pod_routes.routes import (
     TUNNEL_BYTES,
     VXLAN_ID,
     VXLAN_PORT,
-    Here,
+    LocalNode,
     Peer,
-    entries_of,
     hardware_address,
-    ordered,
+    order_changes,
+    route_entries,
     why_unroutable,
 )
 
@@ -51,9 +51,9 @@ class Router:
         self._node, self._always_tunnel = node, always_tunnel
         self._lock = threading.Lock()  # the thread of a cancelled task may still be here
         self._peers: dict[str, Peer] = {}
-        self._here: Here | None = None
+        self._here: LocalNode | None = None
         self._cluster: list[IPv4Network] = []
-        self._desired: Merged[str] = Merged()
+        self._desired: MergedMaps[str] = MergedMaps()
         self._skipped: dict[str, str] = {}
         self._tunnel = 0
         self._in_sync = False
@@ -79,7 +79,7 @@ class Router:
             self._alone = False
             in_sync &= own == self._peers[self._node] and cluster == self._cluster
             if in_sync and bool(self._tunnel) == self._desired.has_entries(FORWARDS):
-                if changes := ordered(self._desired.take() or ()):
+                if changes := order_changes(self._desired.take() or ()):
                     rtnetlink.write(changes, self._tunnel)
                     log.info("routes to other nodes' pods: changed=%d nodes=%d", len(changes), len(self._peers) - 1)
             else:
@@ -103,13 +103,13 @@ class Router:
             if why := why_unroutable(self._here, peer, self._cluster):
                 self._skipped[name] = why
             else:
-                entries = entries_of(self._here, peer)
+                entries = route_entries(self._here, peer)
         self._desired.put((name,), entries)
 
     def _resync(self, cluster: list[IPv4Network]) -> None:
-        found = here(self._peers[self._node], self._always_tunnel)
+        found = read_local_node(self._peers[self._node], self._always_tunnel)
         if (found, cluster) != (self._here, self._cluster):
-            self._here, self._cluster, self._desired = found, cluster, Merged()
+            self._here, self._cluster, self._desired = found, cluster, MergedMaps()
             for name in self._peers:
                 self._plan(name)
         self._desired.take()
@@ -130,17 +130,17 @@ class Router:
                 (link,) = rtnetlink.LINK_INDEX.unpack_from(body)
                 if self._here is None or link == self._tunnel or link in self._here.links:
                     return False
-            elif entry := rtnetlink.entry_of(kind, body, self._tunnel):
+            elif entry := rtnetlink.parse_entry(kind, body, self._tunnel):
                 latest[entry.map, entry.key] = entry.value
         return all(self._desired.get(*key) == value for key, value in latest.items())
 
 
-def resync(found: Here, desired: Maps[str]) -> int:
+def resync(found: LocalNode, desired: Maps[str]) -> int:
     """Compare all of the kernel's entries with the desired ones, and correct them. Returns the index of the tunnel's
     link, or 0. Raises OSError."""
     needs_tunnel = bool(desired.get(FORWARDS))
     tunnel = ip_json("-details", "address", "show", "dev", TUNNEL)
-    if tunnel and not (needs_tunnel and is_ours(tunnel[0], found)):
+    if tunnel and not (needs_tunnel and is_expected_tunnel(tunnel[0], found)):
         ip("link", "delete", TUNNEL)
         tunnel = []
     if needs_tunnel and not tunnel:
@@ -149,27 +149,27 @@ def resync(found: Here, desired: Maps[str]) -> int:
         except OSError:
             # Nodes of this segment can be reached without it.
             direct = {network: via for network, via in desired[ROUTES].items() if not via.endswith(TUNNEL)}
-            rtnetlink.write(ordered(compare(rtnetlink.read(0), {ROUTES: direct})), 0)
+            rtnetlink.write(order_changes(compare(rtnetlink.read(0), {ROUTES: direct})), 0)
             raise
     index = rtnetlink.link_index(TUNNEL)
-    if changes := ordered(compare(rtnetlink.read(index), desired)):
+    if changes := order_changes(compare(rtnetlink.read(index), desired)):
         rtnetlink.write(changes, index)
         log.info("routes to other nodes' pods compared with the kernel's: changed=%d", len(changes))
     return index
 
 
-def here(own: Peer, always_tunnel: bool) -> Here:
+def read_local_node(own: Peer, always_tunnel: bool) -> LocalNode:
     """The segment of the node's address. Raises OSError if no link has it."""
     for link in ip_json("-4", "address", "show", "to", f"{own.address}/32"):
         for each in link["addr_info"]:
             if each.get("local") == str(own.address):
                 segment = IPv4Network((own.address, each["prefixlen"]), strict=False)
                 links = tuple(other["ifindex"] for other in ip_json("-4", "address", "show", "to", str(segment)))
-                return Here(own.address, own.ranges, segment, link["mtu"], always_tunnel, links)
+                return LocalNode(own.address, own.ranges, segment, link["mtu"], always_tunnel, links)
     raise OSError(f"no link in this network namespace has the node's address, {own.address}")
 
 
-def is_ours(tunnel: dict[str, Any], found: Here) -> bool:
+def is_expected_tunnel(tunnel: dict[str, Any], found: LocalNode) -> bool:
     """Whether the tunnel link is the same as `make_tunnel` would create."""
     addresses = {each.get("local") for each in tunnel["addr_info"] if each["family"] == "inet"}
     data = tunnel.get("linkinfo", {}).get("info_data", {})
@@ -182,12 +182,12 @@ def is_ours(tunnel: dict[str, Any], found: Here) -> bool:
     )
 
 
-def make_tunnel(found: Here) -> None:
+def make_tunnel(found: LocalNode) -> None:
     """Create the link. It gets the first address of the range, which no pod has. The node itself uses it to talk to
     pods behind the tunnel."""
     hardware, mtu = hardware_address(found.address), found.mtu - TUNNEL_BYTES
     kind = f"vxlan id {VXLAN_ID} local {found.address} dstport {VXLAN_PORT} nolearning"
-    batch(
+    run_batch(
         "ip",
         [
             f"link add {TUNNEL} address {hardware} mtu {mtu} type {kind}",
@@ -198,6 +198,6 @@ def make_tunnel(found: Here) -> None:
 
 
 def remove() -> None:
-    """Delete all of it from this network namespace. Idempotent. Raises OSError."""
+    """Delete our routes and the tunnel from this network namespace. Idempotent. Raises OSError."""
     ip("route", "flush", "proto", str(PROTOCOL))
     ip("link", "delete", TUNNEL, tolerate="Cannot find device")

@@ -66,7 +66,7 @@ def link_index(name: str) -> int:
         return 0
 
 
-def entry_of(kind: int, body: bytes, tunnel: int) -> Entry | None:
+def parse_entry(kind: int, body: bytes, tunnel: int) -> Entry | None:
     """Parse a message; None unless it is about a route of the main table, or about a neighbour of the tunnel."""
     if kind in (NEW_ROUTE, DELETE_ROUTE):
         family, prefix, _, _, table, protocol, *_ = ROUTE.unpack_from(body)
@@ -101,7 +101,7 @@ def read(tunnel: int) -> dict[str, dict[str, str]]:
     with connect() as kernel:
         for kind, body in dumps:
             for message in netlink.exchange(kernel, kind, DUMP, body):
-                if (entry := entry_of(*message, tunnel)) and entry.value is not None:
+                if (entry := parse_entry(*message, tunnel)) and entry.value is not None:
                     found.setdefault(entry.map, {})[entry.key] = entry.value
     return found
 

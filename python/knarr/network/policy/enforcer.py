@@ -20,9 +20,9 @@ from knarr.network.copy_limits import CopyLimit, deny_all, peer_fields, policy_f
 from knarr.network.elements import Elements
 from knarr.network.linux import kernel
 from knarr.network.nft import HINT, Nft, PolicyTable
-from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
 from knarr.network.policy.peer_watches import PeerWatches
-from knarr.network.policy.policies import Pod, pod_at
+from knarr.network.policy.policies import Pod, parse_pod_at
 from knarr.network.policy.policy_state import State
 from knarr.network.policy.port_guard import PortGuardTable, port_elements
 from knarr.network.policy.scopes import Scope
@@ -34,10 +34,10 @@ from knarr.network.watches import Record, Watch
 log = logging.getLogger("knarr.network")
 
 POD_FIELDS = ("metadata.labels", "spec.nodeName", "status.phase", "status.podIPs")
-"""What matters here, and can change."""
+"""The mutable fields of a pod that policies depend on."""
 SECURE_SECONDS_MAX = 30.0
 OTHER_ENFORCERS = ("cali", "cilium_", "antrea-", "kube-bridge", "ovn")
-"""How the links of networks that enforce policies themselves begin: Calico, Cilium, Antrea, kube-router, OVN."""
+"""Link name prefixes of networks that enforce policies themselves: Calico, Cilium, Antrea, kube-router, OVN."""
 
 
 class NetworkError(Exception):
@@ -62,7 +62,7 @@ class Enforcer:
         self._changed = changed = Latch()
         self._needs_pods = asyncio.Event()
         self._waiting: dict[asyncio.Event, str] = {}
-        self._alarm = Alarm(state.pacer, changed.set)
+        self._resume_timer = ResumeTimer(state.pacer, changed.set)
         self._sandboxes: dict[str, tuple[Object, Pod]] = {}
         self._client, self._record, self._own_network = client, record, own_network
         self._has_applied = False
@@ -170,7 +170,7 @@ class Enforcer:
             async with asyncio.timeout(SECURE_SECONDS_MAX):
                 await applied.wait()
         except TimeoutError:
-            raise NetworkError(f"network policies are not in force yet: {self._obstacle()}") from None
+            raise NetworkError(f"network policies are not in force yet: {self._why_not_enforced()}") from None
         finally:
             del self._waiting[applied]
         unguarded = sandboxes - {each.sandbox_id for each in self._local.attachments()}
@@ -204,7 +204,7 @@ class Enforcer:
             return False
         return self._own_network or not any(name.startswith(OTHER_ENFORCERS) for _, name in socket.if_nameindex())
 
-    def _obstacle(self) -> str:
+    def _why_not_enforced(self) -> str:
         for watch in (self.policies, self.namespaces, self.pods) if self._state.policies else (self.policies,):
             if not watch.informer.synced.is_set():
                 return f"the API server has not listed the {watch.informer.resource.plural}"
@@ -243,7 +243,7 @@ class Enforcer:
                 break
             await asyncio.sleep(1.0)
         await run_in_turns(state.settle_peers())
-        self._alarm.set(state.dirty)
+        self._resume_timer.set(state.dirty)
         self.policies.report_conflicts(state.problems)
         ports = port_elements(self._local.attachments(), state.isolated)
         touched = await self._table.follow(state.desired)
@@ -262,7 +262,7 @@ class Enforcer:
         for local in self._local.pods():
             item, pod = known.get(local.address, (None, None))
             if pod is None or item is not local.pod:
-                pod = pod_at(local.pod, local.address, here=True)
+                pod = parse_pod_at(local.pod, local.address, here=True)
             self._sandboxes[local.address], meta = (local.pod, pod), local.pod["metadata"]
             uid, labels = self._labels.get((meta["namespace"], meta["name"]), ("", {}))
             yield pod._replace(labels=labels) if uid == meta["uid"] and not self.pods.informer.error else pod

@@ -14,12 +14,12 @@ from typing import Any
 from knarr.network.policy.scopes import selector_text
 
 Values = dict[str, set[str] | None]
-"""By key; None for any value."""
+"""The values for each label key. None matches any value."""
 
 
 @dataclass(frozen=True, slots=True)
 class LabelSelector:
-    """text: for a watch; it may select more."""
+    """`text` is the selector for a watch, and may match more pods."""
 
     digest: str
     text: str = field(compare=False, repr=False)
@@ -28,7 +28,7 @@ class LabelSelector:
 
     @staticmethod
     def of(selector: Mapping[str, Any]) -> LabelSelector:
-        """One with an unknown operator matches nothing."""
+        """A selector with an unknown operator matches nothing."""
         required: Values = {key: {value} for key, value in (selector.get("matchLabels") or {}).items()}
         forbidden: Values = {}
         for term in selector.get("matchExpressions") or ():

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from knarr.network.elements import Elements
-from knarr.network.policy.policies import Pod, PodKey, Port, Selected
+from knarr.network.policy.policies import PeerSelector, Pod, PodKey, Port
 
 Group = TypeVar("Group")
 Item = TypeVar("Item")
@@ -19,12 +19,12 @@ Item = TypeVar("Item")
 MEMBERS_MAX, MEMBERS_PER_POD = 20_000, 4
 """A user's sets may have this many members, and more for each known pod: a large cluster has large sets."""
 GROWTH_TOLERATED = 1.25
-"""Before a user's policies are checked again, so that this does not happen for each new pod."""
+"""Sets may exceed the limit by this factor, so that policies are not checked again for each new pod."""
 
 
 @dataclass(slots=True, eq=False)
 class _Set:
-    source: Selected | Port
+    source: PeerSelector | Port
     name: str
     members: set[PodKey] = field(default_factory=set)
     users: set[str] = field(default_factory=set)
@@ -40,11 +40,11 @@ class PeerSets:
         self.overgrown: set[str] = set()
         self._pods: dict[PodKey, Pod] = {}
         self._pods_in: dict[str, set[PodKey]] = {}
-        self._sets: dict[Selected | Port, _Set] = {}
+        self._sets: dict[PeerSelector | Port, _Set] = {}
         self._sets_for: dict[str, set[_Set]] = {}
         """By the namespace of their members; "" for any."""
         self._sets_of: dict[PodKey, set[_Set]] = {}
-        self._used: dict[str, set[Selected | Port]] = {}
+        self._used: dict[str, set[PeerSelector | Port]] = {}
         self._member_counts: Counter[str] = Counter()
 
     @property
@@ -74,7 +74,9 @@ class PeerSets:
 
     def put_namespace(self, name: str, labels: Mapping[str, str] | None) -> tuple[set[str], set[PodKey]]:
         """Returns the users that select other namespaces now, and the pods that must be put again."""
-        sets = [(each.source, each.users) for each in self._sets_for.get("", ()) if isinstance(each.source, Selected)]
+        sets = [
+            (each.source, each.users) for each in self._sets_for.get("", ()) if isinstance(each.source, PeerSelector)
+        ]
         before = [self._covers(source, name) for source, _ in sets]
         self.namespaces.pop(name, None)
         if labels is not None:
@@ -85,17 +87,17 @@ class PeerSets:
         affected = set[str]().union(*changed)
         return affected, self._pods_in.get(name, set()) if affected else set()
 
-    def _covers(self, source: Selected, namespace: str) -> bool:
+    def _covers(self, source: PeerSelector, namespace: str) -> bool:
         if source.namespaces is None:
             return source.namespace == namespace
         return namespace in self.namespaces and source.namespaces.matches(self.namespaces[namespace])
 
-    def _contains(self, source: Selected | Port, pod: Pod) -> bool:
+    def _contains(self, source: PeerSelector | Port, pod: Pod) -> bool:
         if isinstance(source, Port):
             return (source.name, source.protocol) in pod.ports
         return source.pods.matches(pod.labels) and self._covers(source, pod.namespace)
 
-    def use(self, user: str, source: Selected | Port) -> int:
+    def use(self, user: str, source: PeerSelector | Port) -> int:
         """Returns the number of the set's members."""
         found = self._sets.get(source) or self._create(source)
         if user not in found.users:
@@ -104,7 +106,7 @@ class PeerSets:
             self._member_counts[user] += len(found.members)
         return len(found.members)
 
-    def _create(self, source: Selected | Port) -> _Set:
+    def _create(self, source: PeerSelector | Port) -> _Set:
         made = self._sets[source] = _Set(source, source.set_name)
         self._sets_for.setdefault(_namespace_of(source), set()).add(made)
         made.members = {key for key in self._candidates(source) if self._contains(source, self._pods[key])}
@@ -113,12 +115,12 @@ class PeerSets:
         self.changed |= made.members
         return made
 
-    def _candidates(self, source: Selected | Port) -> Iterator[PodKey]:
+    def _candidates(self, source: PeerSelector | Port) -> Iterator[PodKey]:
         for namespace in [own] if (own := _namespace_of(source)) else self._pods_in:
             if isinstance(source, Port) or self._covers(source, namespace):
                 yield from self._pods_in.get(namespace, ())
 
-    def keep_only(self, user: str, sources: set[Selected | Port]) -> None:
+    def keep_only(self, user: str, sources: set[PeerSelector | Port]) -> None:
         for source in self._used.get(user, set()) - sources:
             discard(self._used, user, source)
             found = self._sets[source]
@@ -146,8 +148,8 @@ class PeerSets:
         return made
 
 
-def _namespace_of(source: Selected | Port) -> str:
-    return source.namespace if isinstance(source, Selected) else ""
+def _namespace_of(source: PeerSelector | Port) -> str:
+    return source.namespace if isinstance(source, PeerSelector) else ""
 
 
 def discard(index: dict[Group, set[Item]], group: Group, item: Item) -> None:

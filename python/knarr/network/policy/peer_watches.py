@@ -9,7 +9,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from knarr.kits.tasks import Latch
-from knarr.network.policy.scopes import SCOPES_MAX, Scope, containing, reduced
+from knarr.network.policy.scopes import SCOPES_MAX, Scope, reduce_scopes, wider_scopes
 from knarr.network.services import Key
 from knarr.network.watches import Watch
 
@@ -18,18 +18,18 @@ UNUSED_SECONDS_MAX = 60.0
 LIST_SECONDS_MAX = 5.0
 """Rules wait this long for the pods of a new watch. After that they are applied without these peers."""
 COPIES_MAX, WIDENED_SECONDS = 4, 600.0
-"""Each watch that delivers a pod parses its changes. More than this many are replaced by a wider one, for so long."""
+"""If more than COPIES_MAX watches deliver the same pod, one wider watch replaces them for WIDENED_SECONDS."""
 
 
 @dataclass(slots=True)
-class _Running:
+class _ScopeWatch:
     watch: Watch
     started: float
     used: float
     task: asyncio.Task[None] | None = None
 
     @property
-    def worth(self) -> tuple[bool, float]:
+    def keep_priority(self) -> tuple[bool, float]:
         return self.watch.informer.synced.is_set(), self.used
 
 
@@ -38,7 +38,7 @@ class PeerWatches:
 
     def __init__(self, create: Callable[[Scope], Watch], changed: Latch) -> None:
         self._create, self._changed = create, changed
-        self._running: dict[Scope, _Running] = {}
+        self._running: dict[Scope, _ScopeWatch] = {}
         self._needed: set[Scope] = set()
         self._widened_until: dict[Scope, float] = {}
 
@@ -47,29 +47,29 @@ class PeerWatches:
         return set(self._running)
 
     def count_copies(self, scope: Scope, pod: Key) -> None:
-        """Call it for each pod that a watch delivers."""
+        """Widen the scope if too many watches deliver this pod."""
         similar = (each for other, each in self._running.items() if other.namespace == scope.namespace)
         # A watch of all pods costs the masters much more than that of a namespace.
         if sum(pod in each.watch.sink.versions for each in similar) > COPIES_MAX * (1 if scope.namespace else 2):
             self._widened_until[Scope(scope.namespace)] = time.monotonic() + WIDENED_SECONDS
 
     def set_needed(self, scopes: set[Scope]) -> None:
-        """Call it regularly. Raises the error of a watch that has failed."""
+        """Start and stop watches. Call it regularly. Raises the error of a watch that has failed."""
         now = time.monotonic()
         wide = self._widened_until = {scope: until for scope, until in self._widened_until.items() if until > now}
         if wide:
-            scopes = reduced(Scope(each.namespace) if Scope(each.namespace) in wide else each for each in scopes)
+            scopes = reduce_scopes(Scope(each.namespace) if Scope(each.namespace) in wide else each for each in scopes)
         self._needed = scopes
         for scope in scopes:
             if scope not in self._running:
-                self._running[scope] = _Running(self._create(scope), now, now)
+                self._running[scope] = _ScopeWatch(self._create(scope), now, now)
             self._running[scope].used = now
         # Until the new watches have their pods, the old ones may be all that keeps a peer allowed.
         settled = not self.unlisted()
-        for scope in sorted(self._running.keys() - scopes, key=lambda each: self._running[each].worth):
+        for scope in sorted(self._running.keys() - scopes, key=lambda each: self._running[each].keep_priority):
             crowded = len(self._running) > 2 * SCOPES_MAX
             expired = now - self._running[scope].used >= UNUSED_SECONDS_MAX
-            if crowded or (settled and (expired or not wide.keys().isdisjoint(containing(scope)))):
+            if crowded or (settled and (expired or not wide.keys().isdisjoint(wider_scopes(scope)))):
                 self._remove(scope)
         for running in self._running.values():
             if running.task is None:

@@ -40,7 +40,7 @@ from knarr.network.values import (
 PodKey = tuple[str, ...]
 """Namespace and name, and the watch if it is not that of this node's pods. ("", address) for a running sandbox."""
 INGRESS, EGRESS = "ingress", "egress"
-NAMED = "ip daddr . meta l4proto . th dport"
+NAMED_PORT_KEY = "ip daddr . meta l4proto . th dport"
 ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
 RANGES_PER_RULE, RULES_PER_LIST = 15, 10
 """A list of addresses or ports in a rule is a set of its own, and the kernel needs quadratic time to create many."""
@@ -61,7 +61,7 @@ class Pod(NamedTuple):
     ports: Mapping[tuple[str, str], list[int]]
 
 
-class Selected(NamedTuple):
+class PeerSelector(NamedTuple):
     """Pods by selectors. namespaces: None for only the pods of `namespace`."""
 
     namespace: str
@@ -70,15 +70,15 @@ class Selected(NamedTuple):
 
     @property
     def set_name(self) -> str:
-        return f"pods_{short(self)}"
+        return f"pods_{short_hash(self)}"
 
     @property
     def weight(self) -> int:
-        """As how many sets it counts."""
+        """The number of sets that it counts as in the namespace's share."""
         return 1 + (self.pods.key_count + (self.namespaces.key_count if self.namespaces else 0)) // KEYS_PER_SET
 
 
-class Block(NamedTuple):
+class IpBlocks(NamedTuple):
     """All ipBlocks of a rule, as the elements of one set. The kernel needs quadratic time to create many sets."""
 
     ranges: str
@@ -94,30 +94,30 @@ class Port(NamedTuple):
 
     @property
     def set_name(self) -> str:
-        return f"port_{short(self)}"
+        return f"port_{short_hash(self)}"
 
     @property
     def weight(self) -> int:
         return 1
 
 
-class Allowed(NamedTuple):
+class AllowRule(NamedTuple):
     """Who may connect to which ports. None: everybody, or all ports and protocols."""
 
-    peers: tuple[Selected | Block, ...] | None
+    peers: tuple[PeerSelector | IpBlocks, ...] | None
     ports: tuple[Port, ...] | None
 
 
 class Rules(NamedTuple):
     """One direction of a policy. size: in rules of nftables."""
 
-    allowed: tuple[Allowed, ...] = ()
+    allowed: tuple[AllowRule, ...] = ()
     size: int = 0
 
     @property
-    def sets(self) -> Iterator[Selected | Port]:
+    def sets(self) -> Iterator[PeerSelector | Port]:
         for rule in self.allowed:
-            yield from (peer for peer in rule.peers or () if isinstance(peer, Selected))
+            yield from (peer for peer in rule.peers or () if isinstance(peer, PeerSelector))
             yield from (port for port in rule.ports or () if port.name)
 
 
@@ -129,11 +129,11 @@ class Policy(NamedTuple):
     created: str
 
 
-def short(value: object) -> str:
+def short_hash(value: object) -> str:
     return sha256(repr(value).encode()).hexdigest()[:16]
 
 
-def policy_of(item: Object, warn: Warn = ignore) -> Policy:
+def parse_policy(item: Object, warn: Warn = ignore) -> Policy:
     """Parse a NetworkPolicy. If its rules cannot be used, it still isolates its pods."""
     spec, namespace = item.get("spec") or {}, item["metadata"]["namespace"]
     types = spec.get("policyTypes") or ["Ingress"]
@@ -142,7 +142,7 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
     for direction, peers in ((INGRESS, "from"), (EGRESS, "to")):
         if direction.capitalize() in types:
             try:
-                rules[direction] = rules_of(spec.get(direction) or [], peers, namespace)
+                rules[direction] = parse_rules(spec.get(direction) or [], peers, namespace)
             except (ValueError, LookupError, TypeError) as error:
                 warn(f"this policy allows no {direction}: {error}")
                 rules[direction] = Rules()
@@ -151,20 +151,20 @@ def policy_of(item: Object, warn: Warn = ignore) -> Policy:
     )
 
 
-def rules_of(given: list[Object], peers: str, namespace: str) -> Rules:
-    """Raises ValueError, as early as possible for too many."""
+def parse_rules(given: list[Object], peers: str, namespace: str) -> Rules:
+    """Raises ValueError for an invalid rule, or as soon as there are too many."""
     allowed, size, too_many = [], 0, ValueError(f"it needs more than {RULES_MAX} rules")
-    for rule in by_ports(given, peers):
+    for rule in merge_by_ports(given, peers):
         if sum("ipBlock" not in peer for peer in rule.get(peers, ())) > RULES_MAX:
             raise too_many
-        allowed.append(allowed_of(rule, peers, namespace))
+        allowed.append(parse_rule(rule, peers, namespace))
         if (size := size + rule_count(allowed[-1])) > RULES_MAX:
             raise too_many
     return Rules(tuple(allowed), size)
 
 
-def by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
-    """Rules with the same ports as one, so that a generated list with a rule for each address becomes one set."""
+def merge_by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
+    """Merge rules with the same ports, so that a generated list with a rule for each address becomes one set."""
     groups: dict[str, list[Object]] = defaultdict(list)
     for rule in rules or ():
         groups[json.dumps(rule.get("ports") or None, sort_keys=True)].append(rule)
@@ -176,18 +176,18 @@ def by_ports(rules: list[Object] | None, peers: str) -> list[Object]:
     ]
 
 
-def allowed_of(rule: Object, peers: str, namespace: str) -> Allowed:
+def parse_rule(rule: Object, peers: str, namespace: str) -> AllowRule:
     given, ports = rule.get(peers), rule.get("ports")
-    found: list[Selected | Block] = []
+    found: list[PeerSelector | IpBlocks] = []
     ranges: list[tuple[int, int]] = []
     for peer in given or ():
         if "ipBlock" in peer:
             ranges += address_ranges(peer["ipBlock"])
         else:
-            found.append(selected(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
+            found.append(parse_peer(namespace, peer.get("namespaceSelector"), peer.get("podSelector")))
     if ranges:
-        found.append(Block(set_elements(ranges, IPv4Address)))
-    return Allowed(tuple(found) if given else None, tuple(map(port_of, ports)) if ports else None)
+        found.append(IpBlocks(set_elements(ranges, IPv4Address)))
+    return AllowRule(tuple(found) if given else None, tuple(map(parse_policy_port, ports)) if ports else None)
 
 
 def address_ranges(block: Object) -> list[tuple[int, int]]:
@@ -201,13 +201,13 @@ def address_ranges(block: Object) -> list[tuple[int, int]]:
     return [(start, end) for start, end in (*parts, (first, last)) if start <= end]
 
 
-def selected(namespace: str, namespaces: Object | None, pods: Object | None) -> Selected:
+def parse_peer(namespace: str, namespaces: Object | None, pods: Object | None) -> PeerSelector:
     if namespaces is None:
-        return Selected(namespace, None, LabelSelector.of(pods or {}))
-    return Selected("", LabelSelector.of(namespaces), LabelSelector.of(pods or {}))
+        return PeerSelector(namespace, None, LabelSelector.of(pods or {}))
+    return PeerSelector("", LabelSelector.of(namespaces), LabelSelector.of(pods or {}))
 
 
-def port_of(port: Object) -> Port:
+def parse_policy_port(port: Object) -> Port:
     protocol, number = parse_protocol(port.get("protocol")), port.get("port")
     if number is None:
         return Port(protocol)
@@ -221,17 +221,17 @@ def port_of(port: Object) -> Port:
     return Port(protocol, first, last)
 
 
-def pod_of(item: Object, node: str, warn: Warn = ignore) -> Pod | None:
+def parse_pod(item: Object, node: str, warn: Warn = ignore) -> Pod | None:
     """Parse a Pod; None if it has no address of its own (yet, or any more)."""
     spec, status = item.get("spec") or {}, item.get("status") or {}
     addresses = parse_each(parse_address, [each.get("ip", "") for each in status.get("podIPs") or ()], warn)
     address = next((str(each) for each in addresses if each.version == 4), "")
     if not address or spec.get("hostNetwork") or status.get("phase") in ("Succeeded", "Failed"):
         return None
-    return pod_at(item, address, spec.get("nodeName") == node, warn)
+    return parse_pod_at(item, address, spec.get("nodeName") == node, warn)
 
 
-def pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
+def parse_pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
     """Parse a Pod that has this address, whatever its status says."""
     meta, spec = item["metadata"], item.get("spec") or {}
     containers = [*(spec.get("containers") or ()), *(spec.get("initContainers") or ())]
@@ -247,16 +247,16 @@ def pod_at(item: Object, address: str, here: bool, warn: Warn = ignore) -> Pod:
 
 
 @dataclass(frozen=True, slots=True)
-class Gate:
+class PolicyChain:
     """The chain of pods with the same rules. otherwise: the verdict if none matches."""
 
     direction: str
-    rules_: tuple[Allowed, ...]
+    rules_: tuple[AllowRule, ...]
     otherwise: str = "drop"
 
     @property
     def name(self) -> str:
-        return f"allow_{short((self.direction, self.rules_, self.otherwise))}"
+        return f"allow_{short_hash((self.direction, self.rules_, self.otherwise))}"
 
     def rules(self) -> list[str]:
         side = "saddr" if self.direction == INGRESS else "daddr"
@@ -272,7 +272,7 @@ Match = tuple[str, ...]
 """Part of a rule; empty if everything matches."""
 
 
-def rule_count(rule: Allowed) -> int:
+def rule_count(rule: AllowRule) -> int:
     """How many rules of nftables it takes. Each has its own copy of its lists, which count as further rules."""
     peers, ports = peer_matches(rule, ""), port_matches(rule)
     return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)
@@ -283,33 +283,33 @@ def _list_weight(matches: list[Match]) -> int:
     return sum(RULES_PER_LIST + count // RANGES_PER_RULE for count in commas if count)
 
 
-def peer_matches(rule: Allowed, side: str) -> list[Match]:
+def peer_matches(rule: AllowRule, side: str) -> list[Match]:
     if rule.peers is None:
         return [()]
     made: list[Match] = []
     for peer in rule.peers:
-        if isinstance(peer, Selected):
+        if isinstance(peer, PeerSelector):
             made.append((f"ip {side} @{peer.set_name}",))
         else:
             made.append(() if peer.ranges == ALL_ADDRESSES else (f"ip {side} {{ {peer.ranges} }}",))
     return made
 
 
-def port_matches(rule: Allowed) -> list[Match]:
+def port_matches(rule: AllowRule) -> list[Match]:
     if rule.ports is None:
         return [()]
     ranges: dict[str, list[tuple[int, int]]] = defaultdict(list)
     made: list[Match] = []
     for port in rule.ports:
         if port.name:
-            made.append((f"{NAMED} @{port.set_name}",))
+            made.append((f"{NAMED_PORT_KEY} @{port.set_name}",))
         elif port.first:
             ranges[port.protocol].append((port.first, port.last))
         else:
             made.append((f"meta l4proto {port.protocol}",))
-    has_list = any(isinstance(peer, Block) and "," in peer.ranges for peer in rule.peers or ())
+    has_list = any(isinstance(peer, IpBlocks) and "," in peer.ranges for peer in rule.peers or ())
     for protocol, given in ranges.items():
-        parts = joined(given)
+        parts = merge_ranges(given)
         size = LISTED_PORTS_MAX if has_list or len(parts) >= LISTED_PORTS_MIN else 1
         for at in range(0, len(parts), size):
             made.append((f"meta l4proto {protocol} th dport {{ {set_elements(parts[at : at + size], int)} }}",))
@@ -318,10 +318,12 @@ def port_matches(rule: Allowed) -> list[Match]:
 
 def set_elements(ranges: Iterable[tuple[int, int]], kind: type[int | IPv4Address]) -> str:
     """Ranges of ports or addresses in nftables' syntax."""
-    return ", ".join(f"{kind(low)}" if low == high else f"{kind(low)}-{kind(high)}" for low, high in joined(ranges))
+    return ", ".join(
+        f"{kind(low)}" if low == high else f"{kind(low)}-{kind(high)}" for low, high in merge_ranges(ranges)
+    )
 
 
-def joined(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
+def merge_ranges(ranges: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
     """The same numbers in ranges that do not overlap, which nftables requires."""
     made: list[tuple[int, int]] = []
     for first, last in sorted(ranges):

@@ -11,23 +11,23 @@ from collections.abc import Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from knarr.kits.objects import Object
-from knarr.network.elements import Chain, Desired, Elements
+from knarr.network.elements import Chain, DesiredState, Elements
 from knarr.network.pacing import ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS, Pacer
 from knarr.network.policy.peer_sets import PeerSets, discard
 from knarr.network.policy.policies import (
     EGRESS,
     INGRESS,
-    Allowed,
-    Gate,
+    AllowRule,
+    PeerSelector,
     Pod,
     PodKey,
     Policy,
+    PolicyChain,
     Port,
-    Selected,
-    pod_of,
-    policy_of,
+    parse_pod,
+    parse_policy,
 )
-from knarr.network.policy.scopes import NAMESPACE_SCOPES_MAX, Scope, reduced, scopes_in
+from knarr.network.policy.scopes import NAMESPACE_SCOPES_MAX, Scope, reduce_scopes, scopes_in
 from knarr.network.services import Key
 from knarr.network.values import Warn, ignore
 
@@ -46,10 +46,10 @@ direction has the policies that all have in common, and the others only their fu
 
 
 @dataclass(slots=True)
-class _Applied:
+class _NamespaceState:
     """What one namespace has on this node. problems: by the name of a policy."""
 
-    sets: set[Selected | Port] = field(default_factory=set)
+    sets: set[PeerSelector | Port] = field(default_factory=set)
     rules: int = 0
     members: int = 0
     waits_for_room: bool = False
@@ -60,17 +60,15 @@ class _Applied:
 
 
 class State:
-    """node: whose pods are guarded. A pod that several watches deliver is kept once for each, because they do not move
-    in step. policies: by namespace and name. dirty: the namespaces whose chains are out of date. scopes: the watches
-    that the chains need."""
+    """A pod that several watches deliver is kept once for each, because the watches advance independently."""
 
     def __init__(self, node: str) -> None:
         self.node = node
-        self.policies: dict[str, dict[str, Policy]] = {}
+        self.policies: dict[str, dict[str, Policy]] = {}  # by namespace and name
         self.pods: dict[PodKey, Pod] = {}
-        self.dirty: set[str] = set()
-        self.scopes: set[Scope] = set()
-        self.desired, self.pacer = Desired(), Pacer()
+        self.dirty: set[str] = set()  # the namespaces whose chains are out of date
+        self.scopes: set[Scope] = set()  # the watches that the chains need
+        self.desired, self.pacer = DesiredState(), Pacer()
         self._here: dict[str, set[PodKey]] = {}
         self._running: set[str] = set()
         self._last_peers: dict[PodKey, Pod] = {}
@@ -79,7 +77,7 @@ class State:
         self._dirty_pods: set[PodKey] = set()
         self._new_labels: dict[str, Mapping[str, str] | None] = {}
         self._sets = PeerSets()
-        self._applied: dict[str, _Applied] = {}
+        self._applied: dict[str, _NamespaceState] = {}
 
     @property
     def isolated(self) -> set[str]:
@@ -91,7 +89,7 @@ class State:
         return {(space, name): why for space, each in self._applied.items() for name, why in each.problems.items()}
 
     def put_policy(self, item: Object, warn: Warn = ignore) -> None:
-        namespace, name, policy = item["metadata"]["namespace"], item["metadata"]["name"], policy_of(item, warn)
+        namespace, name, policy = item["metadata"]["namespace"], item["metadata"]["name"], parse_policy(item, warn)
         policies = self.policies.setdefault(namespace, {})
         if policies.get(name) != policy and namespace in self._here:
             self.dirty.add(namespace)
@@ -131,11 +129,13 @@ class State:
 
     def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
         """Take a pod of this node. Returns whether anything has changed."""
-        return self._set_pod((item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node, warn))
+        return self._set_pod(
+            (item["metadata"]["namespace"], item["metadata"]["name"]), parse_pod(item, self.node, warn)
+        )
 
     def put_peer(self, watch: str, item: Object) -> bool:
-        """The same for a pod from the watch of a scope. Its own node reports what is wrong with it."""
-        name, pod = (item["metadata"]["namespace"], item["metadata"]["name"]), pod_of(item, self.node)
+        """Like `put_pod`, for a pod from the watch of a scope. Its own node reports what is wrong with it."""
+        name, pod = (item["metadata"]["namespace"], item["metadata"]["name"]), parse_pod(item, self.node)
         if pod is None:
             return self.remove_pod((*name, watch))
         if self._last_peers.get(name) != (pod := pod._replace(here=False)):  # the watches share one copy of its labels
@@ -172,18 +172,18 @@ class State:
                 self._urgent.add(pod.namespace)
 
     def _current(self, key: PodKey) -> Pod | None:
-        """A pod, unless it is the API's claim to the address of a running sandbox."""
+        """The pod with this key. A running sandbox overrides what the API says about its address."""
         pod = self.pods.get(key)
         return None if pod is None or (key[0] and pod.address in self._running) else pod
 
-    def settle(self) -> Desired:
+    def settle(self) -> DesiredState:
         """Process all changes at once; returns the elements for this node's pods."""
         for _ in self.settle_round(urgent={*self._here, *self._applied}):
             pass
         return self.desired
 
     def settle_round(self, urgent: Iterable[str] = ()) -> Iterator[None]:
-        """The same in short steps, between which objects may change. Namespaces that have used up their time stay
+        """Like `settle`, in short steps between which objects may change. Namespaces without time left stay
         dirty, except for the urgent ones."""
         yield from self.settle_peers()
         self._urgent.update(self.dirty.intersection(urgent))
@@ -192,7 +192,7 @@ class State:
         yield from self._settle_members()
 
     def settle_peers(self) -> Iterator[None]:
-        """Only the members of the sets. They never wait, because the policies of other namespaces depend on them."""
+        """Update the members of the sets. This is never delayed, because other namespaces' policies depend on it."""
         for name in list(self._new_labels):
             users, pods = self._sets.put_namespace(name, self._new_labels.pop(name))
             self.dirty |= users
@@ -221,20 +221,20 @@ class State:
                 self.dirty.add(namespace)
                 raise
         if namespaces:
-            self.scopes = reduced(scope for each in self._applied.values() for scope in each.scopes)
+            self.scopes = reduce_scopes(scope for each in self._applied.values() for scope in each.scopes)
 
     def _settle_namespace(self, namespace: str) -> Iterator[None]:
         policies = dict(sorted(self.policies.get(namespace, {}).items(), key=lambda each: (each[1].created, each[0])))
         pods = list(filter(None, map(self._current, sorted(self._here.get(namespace, ())))))
-        groups = yield from _grouped(pods, policies)
+        groups = yield from _group_pods(pods, policies)
         applied = yield from self._admit(namespace, policies, groups)
-        before, made = self._applied.get(namespace, _Applied()), Elements({s.set_name: {} for s in applied.sets})
-        needed: set[tuple[str, Allowed]] = set()
+        before, made = self._applied.get(namespace, _NamespaceState()), Elements({s.set_name: {} for s in applied.sets})
+        needed: set[tuple[str, AllowRule]] = set()
         common: dict[str, str] = {}
         for (direction, names), addresses in groups.items():
             admitted = [policies[name].rules[direction] for name in names if name not in applied.problems]
             rules = tuple(dict.fromkeys(rule for each in admitted for rule in each.allowed))
-            gate = Gate(direction, rules, common.get(direction, "drop"))
+            gate = PolicyChain(direction, rules, common.get(direction, "drop"))
             name = gate.name
             common.setdefault(direction, f"goto {name}" if rules else "drop")
             if gate not in before.chains:
@@ -257,10 +257,12 @@ class State:
         if groups:
             self._applied[namespace] = applied
 
-    def _admit(self, namespace: str, policies: dict[str, Policy], groups: Groups) -> Generator[None, None, _Applied]:
+    def _admit(
+        self, namespace: str, policies: dict[str, Policy], groups: Groups
+    ) -> Generator[None, None, _NamespaceState]:
         """Find out which policies fit into the namespace's share, and fill their sets."""
         uses = Counter((name, direction) for direction, names in groups for name in names)
-        applied, weight, members = _Applied(), 0, 0
+        applied, weight, members = _NamespaceState(), 0, 0
         held = self._applied.get(namespace, applied).rules
         room = max(NODE_RULES_MAX - sum(each.rules for each in self._applied.values()), 0) + held
         for name, policy in policies.items():
@@ -290,23 +292,25 @@ class State:
             yield
         return applied
 
-    def _scopes(self, rules: set[tuple[str, Allowed]], sets: set[Selected | Port]) -> Generator[None, None, set[Scope]]:
+    def _scopes(
+        self, rules: set[tuple[str, AllowRule]], sets: set[PeerSelector | Port]
+    ) -> Generator[None, None, set[Scope]]:
         for direction, rule in rules:
             has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
-            if has_names and (rule.peers is None or not all(isinstance(peer, Selected) for peer in rule.peers)):
+            if has_names and (rule.peers is None or not all(isinstance(peer, PeerSelector) for peer in rule.peers)):
                 return {Scope()}  # any pod may be the destination, and each has its own number for the name
         scopes: list[Scope] = []
-        for peer in (each for each in sets if isinstance(each, Selected)):
+        for peer in (each for each in sets if isinstance(each, PeerSelector)):
             if peer.namespaces is None or not peer.namespaces.key_count:
                 scopes.append(Scope(peer.namespace, peer.pods.text))
             else:
                 selected = [name for name, labels in self._sets.namespaces.items() if peer.namespaces.matches(labels)]
                 scopes += scopes_in(selected, peer.pods.text)
                 yield
-        return reduced(scopes, NAMESPACE_SCOPES_MAX)
+        return reduce_scopes(scopes, NAMESPACE_SCOPES_MAX)
 
 
-def _grouped(pods: list[Pod], policies: dict[str, Policy]) -> Generator[None, None, Groups]:
+def _group_pods(pods: list[Pod], policies: dict[str, Policy]) -> Generator[None, None, Groups]:
     groups: Groups = {}
     for direction in (INGRESS, EGRESS):
         selectors = {name: policy.pods for name, policy in policies.items() if direction in policy.rules}

@@ -43,17 +43,17 @@ def scopes_in(namespaces: list[str], labels: str) -> list[Scope]:
     return [Scope(name, labels) for name in (namespaces if len(namespaces) <= NAMESPACES_MAX else [""])]
 
 
-def reduced(scopes: Iterable[Scope], count_max: int = SCOPES_MAX) -> set[Scope]:
-    """At most so many scopes that contain all these."""
+def reduce_scopes(scopes: Iterable[Scope], count_max: int = SCOPES_MAX) -> set[Scope]:
+    """Cover the given scopes with at most `count_max` scopes."""
     given = set(scopes)
     for wider in (given, {Scope(each.namespace) if each.namespace else each for each in given}):
-        kept = {each for each in wider if wider.isdisjoint(containing(each))}
+        kept = {each for each in wider if wider.isdisjoint(wider_scopes(each))}
         if len(kept) <= count_max:
             return kept
     return {Scope()}
 
 
-def containing(scope: Scope) -> set[Scope]:
+def wider_scopes(scope: Scope) -> set[Scope]:
     return {Scope(), Scope(scope.namespace), Scope("", scope.labels)} - {scope}
 
 

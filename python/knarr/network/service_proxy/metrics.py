@@ -55,7 +55,7 @@ class SyncTimer:
 
     @contextmanager
     def sync(self) -> Iterator[None]:
-        """Around one update of the kernel, with all changes so far."""
+        """Time one update of the kernel, which includes all changes so far."""
         included, self._pending = self._pending, {}
         try:
             with SYNC.time(_FAMILY):

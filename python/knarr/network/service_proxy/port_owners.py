@@ -15,7 +15,7 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from knarr.network.linux.listeners import Socket
-from knarr.network.merging import Merged
+from knarr.network.merging import MergedMaps
 from knarr.network.services import Key, Service
 
 Port = tuple[str, int]
@@ -45,12 +45,12 @@ class PortOwners:
         self._nodes: dict[str, frozenset[str]] = {}
         self._node_addresses: Counter[str] = Counter()
         self._own: frozenset[str] = frozenset()
-        self._claims: Merged[Key] = Merged()
+        self._claims: MergedMaps[Key] = MergedMaps()
         self._claims.take()
         self._created: dict[Key, str] = {}
 
     def set_node(self, name: str, addresses: frozenset[str]) -> frozenset[str]:
-        """Takes no addresses for a deleted Node. Returns those that have changed."""
+        """Set a Node's addresses, or none if it was deleted. Returns the addresses that have changed."""
         before = self._nodes.pop(name, frozenset())
         if addresses:
             self._nodes[name] = addresses
@@ -78,7 +78,7 @@ class PortOwners:
     def claim(self, key: Key, service: Service | None) -> set[Key]:
         """Replace the claims of a Service. Returns the other Services that gain or lose a port by that."""
         claims: dict[str, dict[str, Key]] = {ASSIGNED: {}, CHOSEN: {}}
-        for rank, socket in _wanted(service) if service else ():
+        for rank, socket in _requested_sockets(service) if service else ():
             claims[rank][socket.key] = key
         before = self._created.pop(key, None)
         for rank, part in claims.items():
@@ -99,8 +99,10 @@ class PortOwners:
             yield from filter(None, (self._claims.get("", key) for key in keys))
 
     def denied(self, service: Service) -> dict[Socket, str]:
-        """Those of its claims that the Service does not get, and who has each."""
-        return {socket: user for rank, socket in _wanted(service) if (user := self._user(service, rank, socket))}
+        """The ports that the Service does not get, each with its owner."""
+        return {
+            socket: user for rank, socket in _requested_sockets(service) if (user := self._user(service, rank, socket))
+        }
 
     def _user(self, service: Service, rank: str, socket: Socket) -> str:
         address, protocol, port = socket
@@ -132,7 +134,7 @@ class PortOwners:
         return "" if self._host.listeners.isdisjoint((socket, socket._replace(address=""))) else PROGRAM
 
     def denied_host_ports(self) -> Iterator[tuple[Socket, Socket, str]]:
-        """Each hostPort that would take a port of the host: as the pod has it, on one address, and who uses that."""
+        """Yields (the pod's hostPort, the host's socket that it would take, the owner of that socket)."""
         used = self._reserved | {each[1:] for each in self._host.listeners}
         for wanted in sorted(each for each in self._host.host_ports if each[1:] in used):
             for address in sorted(self._own & {wanted.address} if wanted.address else self._own):
@@ -140,7 +142,7 @@ class PortOwners:
                     yield wanted, socket, user
 
 
-def _wanted(service: Service) -> Iterator[tuple[str, Socket]]:
+def _requested_sockets(service: Service) -> Iterator[tuple[str, Socket]]:
     if not service.has_rules:
         return
     if service.health_port:

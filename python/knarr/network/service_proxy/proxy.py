@@ -20,15 +20,15 @@ from knarr.kits.system.memory_limit import memory_limit
 from knarr.kits.tasks import Latch
 from knarr.network.copy_limits import CopyLimit, service_fields, slice_fields
 from knarr.network.nft import HINT, ServiceTable
-from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
 from knarr.network.pod_routes.pod_ranges import networks
 from knarr.network.reconcile import reconcile
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT, HealthPorts, is_eligible
 from knarr.network.service_proxy.host_scanner import HostScanner
 from knarr.network.service_proxy.metrics import SyncTimer
 from knarr.network.service_proxy.service_limits import node_entries_max
-from knarr.network.service_proxy.service_state import Names, State
-from knarr.network.services import Key, addresses_of
+from knarr.network.service_proxy.service_state import DnsRecords, State
+from knarr.network.services import Key, parse_addresses
 from knarr.network.values import Warn, ignore
 from knarr.network.watches import Record, Watch
 
@@ -54,7 +54,7 @@ class Proxy:
         record: Record,
         node: str,
         table: ServiceTable,
-        names: Names | None = None,
+        names: DnsRecords | None = None,
         answered_here: frozenset[str] = frozenset(),
         own_node: Callable[[], Mapping[str, Any]] = dict,
         scanner: HostScanner | None = None,
@@ -68,7 +68,7 @@ class Proxy:
         self.synced = asyncio.Event()
         self.changed = Latch()
         self.pacer = Pacer()
-        self._alarm = Alarm(self.pacer, self.changed.set)
+        self._resume_timer = ResumeTimer(self.pacer, self.changed.set)
         self.services = Watch(
             client,
             SERVICES,
@@ -105,12 +105,12 @@ class Proxy:
         """Takes each Node of the cluster; None if it was deleted."""
         listed = ((node or {}).get("status") or {}).get("addresses") or ()
         addresses = [each.get("address", "") for each in listed if each.get("type") in ("InternalIP", "ExternalIP")]
-        self.state.set_node(name, addresses_of(addresses, ignore))
+        self.state.set_node(name, parse_addresses(addresses, ignore))
         if self.state.dirty:
             self.changed.set()
 
     def rescan(self) -> None:
-        """The hostPorts have changed."""
+        """Scan the host's ports in the next round, because the hostPorts have changed."""
         self._scan_at = 0.0
         self.changed.set()
 
@@ -154,6 +154,6 @@ class Proxy:
         self.services.report_conflicts(dict(state.problems))
         touched = await self.table.follow(state.desired)
         await health.apply({port: (key, endpoints) for key, (port, endpoints) in state.checked.items()})
-        self._alarm.set(state.dirty)
+        self._resume_timer.set(state.dirty)
         if touched:
             log.debug("services applied: %d elements changed", touched)

@@ -31,14 +31,14 @@ def node_entries_max(memory_bytes: int) -> int:
     return max(memory_bytes // 2 // ENTRY_BYTES, NAMESPACE_ENTRIES_MAX * 3 // 2)
 
 
-class Fitted(NamedTuple):
-    """entries: what it costs now. needed: what all of it would cost. omitted: the kinds of parts that were cut."""
+class LimitedService(NamedTuple):
+    """The part of a Service that fits into its limit."""
 
     service: Service
     backends: Backends
     entries: int
-    needed: int
-    omitted: tuple[str, ...] = ()
+    needed: int  # the entries of the whole Service
+    omitted: tuple[str, ...] = ()  # the kinds of parts that were cut
 
 
 class _Costs:
@@ -57,7 +57,7 @@ class _Costs:
         self.base = self.fixed + len(service.ports) + sum(self._keys.values()) + further * len(ports)
 
     def of_endpoint(self, part: Slice) -> tuple[int, int]:
-        """For one on another node, and for one on this node."""
+        """The entries of a remote endpoint, and those of a local one."""
         targets = self.copies * sum(self._keys.get(port, 0) for port in part.numbers) if part.family == 4 else 0
         remote = 1 + len(part.ports) // DNS_PORTS_PER_ENTRY + targets
         return remote, remote + (targets if self._service.external_local or self._service.balanced else 0)
@@ -70,11 +70,11 @@ class _Costs:
         return entries
 
 
-def fit(service: Service, backends: Backends, entries_max: int) -> Fitted:
+def fit(service: Service, backends: Backends, entries_max: int) -> LimitedService:
     """Leave out external addresses, ports and endpoints until the Service has at most so many entries."""
     costs = _Costs(service)
     if (needed := costs.total(backends)) <= entries_max:
-        return Fitted(service, backends, needed, needed)
+        return LimitedService(service, backends, needed, needed)
     room, count = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0), _endpoint_count(backends)
     inner_keys = 1 + any(port.node_port for port in service.ports)
     copies = costs.copies * (2 if service.external_local or service.balanced else 1)
@@ -97,7 +97,7 @@ def fit(service: Service, backends: Backends, entries_max: int) -> Fitted:
         ("endpoints", _endpoint_count(kept) < count),
     )
     omitted = tuple(name for name, is_cut in parts if is_cut) or ("endpoints' ports",)
-    return Fitted(cut, kept, costs.total(kept), needed, omitted)
+    return LimitedService(cut, kept, costs.total(kept), needed, omitted)
 
 
 def _endpoint_count(backends: Backends) -> int:
@@ -131,7 +131,7 @@ class Shares:
         self._held: dict[Key, int] = {}
         self._used: dict[str, int] = {}
         self._waiting: dict[str, dict[Key, int]] = {}
-        """With what was available to each when it last asked."""
+        """For each waiting Service, the amount that was available when it last asked."""
 
     def available(self, key: Key) -> int:
         used = self._used.get(key[0], 0)

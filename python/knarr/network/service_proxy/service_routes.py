@@ -22,7 +22,7 @@ from knarr.network.services import Key
 from knarr.network.values import Warn, parse_each, parse_network
 from knarr.network.watches import Record, Watch
 
-ELSEWHERE = "192.0.2.1"  # an address for documentation, which only a default route leads to
+OUTSIDE_ADDRESS = "192.0.2.1"  # an address for documentation, which only a default route leads to
 METRIC = "65535"  # a route that the administrator adds wins
 
 
@@ -43,7 +43,7 @@ class ServiceRoutes:
 
     async def run(self) -> None:
         """Until cancelled. Most hosts have a default route, and so never watch the ranges."""
-        while has_route(ELSEWHERE):  # noqa: ASYNC110 - the kernel's table changes
+        while has_route(OUTSIDE_ADDRESS):  # noqa: ASYNC110 - the kernel's table changes
             await asyncio.sleep(CHECK_SECONDS)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch.informer.run())

@@ -12,7 +12,7 @@ from typing import Protocol
 
 from knarr.kits.objects import Object
 from knarr.kits.tasks import describe_error
-from knarr.network.elements import Desired, Elements, Numbering, elements_of
+from knarr.network.elements import DesiredState, Elements, Numbering, service_elements
 from knarr.network.linux.listeners import Socket
 from knarr.network.pacing import ELEMENT_CPU_SECONDS, Pacer
 from knarr.network.service_proxy.health import local_endpoints
@@ -25,7 +25,7 @@ from knarr.network.service_proxy.service_limits import (
     Shares,
     fit,
 )
-from knarr.network.services import Backends, Key, Service, Slice, service_of, slice_of
+from knarr.network.services import Backends, Key, Service, Slice, parse_service, parse_slice
 from knarr.network.values import Warn
 
 log = logging.getLogger("knarr.network")
@@ -36,7 +36,7 @@ ROUND_CPU_SECONDS = 0.2
 """After this, a namespace's further Services wait for the next round."""
 
 
-class Names(Protocol):
+class DnsRecords(Protocol):
     """Receives the DNS data of Services: the cluster's DNS server."""
 
     def put(self, service: Service, backends: Backends) -> None: ...
@@ -47,10 +47,6 @@ class Names(Protocol):
 
 @dataclass(slots=True)
 class State:
-    """dirty: the changed Services of each namespace, in order. cluster_users, external_users: the Services by these
-    addresses. exposed: those with external addresses or node ports. unscanned: those of them that have changed since
-    the host was last scanned. checked: the port and the local endpoints of each health check. problems: for Events."""
-
     node: str
     answered_here: frozenset[str] = frozenset()
     reserved: frozenset[Port] = frozenset()
@@ -59,14 +55,14 @@ class State:
     backends: dict[Key, Backends] = field(default_factory=dict)
     slices: dict[Key, Slice] = field(default_factory=dict)
     numbering: dict[Key, Numbering] = field(default_factory=dict)
-    dirty: dict[str, OrderedDict[Key, None]] = field(default_factory=dict)
-    cluster_users: dict[str, list[Key]] = field(default_factory=dict)
-    external_users: dict[str, list[Key]] = field(default_factory=dict)
-    exposed: set[Key] = field(default_factory=set)
-    unscanned: set[Key] = field(default_factory=set)
-    checked: dict[Key, tuple[int, int]] = field(default_factory=dict)
+    dirty: dict[str, OrderedDict[Key, None]] = field(default_factory=dict)  # the changed Services, by namespace
+    cluster_users: dict[str, list[Key]] = field(default_factory=dict)  # Services by cluster address
+    external_users: dict[str, list[Key]] = field(default_factory=dict)  # Services by external address
+    exposed: set[Key] = field(default_factory=set)  # Services with external addresses or node ports
+    unscanned: set[Key] = field(default_factory=set)  # exposed Services that have changed since the host's last scan
+    checked: dict[Key, tuple[int, int]] = field(default_factory=dict)  # health check port and local endpoint count
     problems: dict[Key, str] = field(default_factory=dict)
-    desired: Desired = field(default_factory=Desired)
+    desired: DesiredState = field(default_factory=DesiredState)
     zone: str = ""
     pod_ranges: list[IPv4Network] = field(default_factory=list)
     _entries: Shares = field(init=False)
@@ -100,7 +96,7 @@ class State:
         return {wanted: f"host {denial_message(socket, user)}" for wanted, socket, user in denied}
 
     def put_service(self, item: Object, warn: Warn) -> None:
-        service = service_of(item, warn)
+        service = parse_service(item, warn)
         if self.services.get(key := service.key) == service:
             return
         self._replace_service(key, service)
@@ -130,7 +126,7 @@ class State:
         self._mark(key for address in addresses for key in self.external_users.get(address, ()))
 
     def put_slice(self, item: Object, warn: Warn) -> None:
-        new = slice_of(item, self.node, warn)
+        new = parse_slice(item, self.node, warn)
         old = self.slices.get(key := (new.namespace, new.name))
         if old == new:
             return
@@ -156,14 +152,14 @@ class State:
                 del self.backends[owner]
         self._mark([owner])
 
-    def settle(self, names: Names | None) -> Desired:
+    def settle(self, names: DnsRecords | None) -> DesiredState:
         """Process all changed Services at once; returns the elements of all Services."""
         while self.dirty:
             for _ in self.settle_all(names):
                 pass
         return self.desired
 
-    def settle_all(self, names: Names | None) -> Iterator[None]:
+    def settle_all(self, names: DnsRecords | None) -> Iterator[None]:
         """Process the changed Services, one in each step. The oldest are the first to get their namespace's share."""
         for _ in range(2):  # the second pass is for those that have lost a port in the first
             keys = [key for queue in self.dirty.values() for key in queue]
@@ -173,8 +169,8 @@ class State:
                 yield
         self.dirty = {namespace: queue for namespace, queue in self.dirty.items() if queue}
 
-    def settle_round(self, names: Names | None, pacer: Pacer) -> Iterator[None]:
-        """The same for as many as each namespace has time for."""
+    def settle_round(self, names: DnsRecords | None, pacer: Pacer) -> Iterator[None]:
+        """Like `settle_all`, for as many Services as each namespace has time for."""
         for namespace in list(self.dirty):
             queue, end = self.dirty[namespace], pacer.charged_seconds + ROUND_CPU_SECONDS
             while queue and not pacer.delay(namespace) and pacer.charged_seconds < end:
@@ -187,7 +183,7 @@ class State:
             if not queue:
                 del self.dirty[namespace]
 
-    def _settle(self, key: Key, names: Names | None) -> int:
+    def _settle(self, key: Key, names: DnsRecords | None) -> int:
         """Returns the number of changed elements."""
         problems: list[str] = []
         elements = Elements()
@@ -205,13 +201,13 @@ class State:
             self.problems[key] = "; ".join(problems)
         return self.desired.put(key, elements)
 
-    def _release(self, key: Key, names: Names | None) -> None:
+    def _release(self, key: Key, names: DnsRecords | None) -> None:
         self.numbering.pop(key, None)
         self._mark([*self._owners.claim(key, None), *self._entries.hold(key, 0), *self._health_ports.hold(key, 0)])
         if names:
             names.remove(key)
 
-    def _elements(self, service: Service, names: Names | None, warn: Warn) -> Elements:
+    def _elements(self, service: Service, names: DnsRecords | None, warn: Warn) -> Elements:
         key = service.key
         service, behind = self._within_limits(self._with_usable_addresses(service, warn), warn)
         if names:
@@ -223,7 +219,7 @@ class State:
         self._set_health_check(key, service.health_port if is_checked else 0, behind, warn)
         if not self.answered_here.isdisjoint(service.cluster_addresses):
             return Elements()
-        return elements_of(service, behind, self.numbering.setdefault(key, {}), self.zone, denied)
+        return service_elements(service, behind, self.numbering.setdefault(key, {}), self.zone, denied)
 
     def _with_usable_addresses(self, service: Service, warn: Warn) -> Service:
         if not service.external_addresses:
