@@ -55,7 +55,7 @@ async def test_the_profile_has_the_watches_of_the_agent(tmp_path: Path, monkeypa
         await forever()
 
     monkeypatch.setattr(Informer, "run", record)
-    for module in ("node", "proxy", "reach", "enforcer"):
+    for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
     paths = [path.format(name=NODE) for path in (*AGENT_WATCHES, "/api/v1/pods?fieldSelector=spec.nodeName={name}")]
     expected = sorted((path.partition("?")[0], sorted(parse_qsl(path.partition("?")[2]))) for path in paths)
