@@ -8,6 +8,7 @@ kinds.
 
 from __future__ import annotations
 
-from knarr.apiserver.server import ApiServer, Options
+from knarr.apiserver.options import Options
+from knarr.apiserver.server import ApiServer
 
 __all__ = ["ApiServer", "Options"]

@@ -9,14 +9,11 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
+from typing import Any
 
 from knarr import codec
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 PROTOBUF = "application/vnd.kubernetes.protobuf"
 JSON = "application/json"
@@ -125,7 +122,7 @@ class Route:
 
     method: str
     pattern: str
-    handler: Callable[[ApiServer, Request], Response | StreamedResponse]
+    handler: Callable[[Any, Request], Response | StreamedResponse]  # Its first argument is the `ApiServer`.
     authorizes: bool = False
     reads: Sequence[Reads] = ()
 

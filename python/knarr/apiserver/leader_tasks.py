@@ -4,24 +4,24 @@ the store's Raft group. Its writes are refused once another master leads."""
 
 from __future__ import annotations
 
-import functools
 import ipaddress
 import logging
 import threading
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from knarr import _core
 from knarr.apiserver import bootstrap
 from knarr.apiserver.bootstrap.objects import publish_client_ca
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import Local, fence
 from knarr.apiserver.membership import api_addresses
+from knarr.apiserver.options import Options
 from knarr.apiserver.policies import TypeChecks
+from knarr.apiserver.quota import SharedQuota
+from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer, Options
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -37,54 +37,58 @@ _API_SERVICE: Final = {
 class Leading:
     """The thread that waits until this master leads, and then does the leader's tasks."""
 
-    def __init__(self, server: ApiServer, options: Options) -> None:
-        self._server = server
-        self._options = options
+    def __init__(self, store: _core.Store, registry: Registry, quota: SharedQuota) -> None:
+        self._registry = registry
+        self._store = store
+        self._quota = quota
         self._term = 0
-        self._published: tuple[list[str], float] = ([], 0.0)
-        self._pending: dict[Callable[[Local], None], str] = {}  # the writes of this term, each with its last error
-        self._types = TypeChecks(server)
+        self._published: list[str] = []
+        self._published_at = 0.0
+        self._pending: dict[
+            Callable[[Local, Options], None], str
+        ] = {}  # the writes of this term, each with its last error
+        self._types = TypeChecks(registry)
         self._ended = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="knarr-leading")
+        self._thread: threading.Thread | None = None
 
-    def start(self) -> None:
+    def start(self, options: Options) -> None:
         """Run in its own thread until `stop`."""
+        self._thread = threading.Thread(target=self._run, args=(options,), name="knarr-leading")
         self._thread.start()
 
     def stop(self) -> None:
         """Call this after the gateway has stopped, because the thread waits on the gateway."""
         self._ended.set()
-        if self._thread.ident is not None:
+        if self._thread is not None:
             self._thread.join()
 
-    def look(self, seconds: float) -> None:
+    def reconcile(self, options: Options, seconds: float) -> None:
         """Do the pending tasks; if there are none, wait this long for another term. Raises StatusError for a refused
         write."""
-        term = self._server.gateway.leads(self._term, seconds)
+        term = self._registry.gateway.leads(self._term, seconds)
         if not term:
             self._term = term
             return
-        handle = functools.partial(self._server.machinery.handle, term=term)
-        local = Local(handle, self._server.plurals, *self._server.local.user)
-        options = self._options
+        local = fence(self._registry.local, term)
         if term != self._term:
             self._pending = {self._ensure_objects: "", self._publish_client_ca: ""}
-            self._published = ([], 0.0)
+            self._published = []
             self._term = term
-        self._write_pending(local)
-        masters, written = self._masters(), self._published[1]
-        members = [] if options.etcd else api_addresses(self._server.store.members()[1])  # etcd lists those that run
-        if [*masters, *members] != self._published[0] or time.monotonic() - written > _REPAIR:
+        self._write_pending(local, options)
+        masters = self._serving_masters(options)
+        members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists those that run
+        if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR:
             bootstrap.publish(local, masters, options.port, members)
-            self._published = ([*masters, *members], time.monotonic())
-        self._types.look(local)
+            self._published = [*masters, *members]
+            self._published_at = time.monotonic()
+        self._types.reconcile(local)
 
-    def _write_pending(self, local: Local) -> None:
+    def _write_pending(self, local: Local, options: Options) -> None:
         """In an existing cluster, its admission policies or webhooks may reject these writes. The server must still
         serve, or nobody could correct those. So a rejected write is logged, and repeated at the next look."""
         for write, last_error in list(self._pending.items()):
             try:
-                write(local)
+                write(local, options)
                 del self._pending[write]
             except StatusError as error:
                 if local.get(_API_SERVICE) is None:
@@ -93,24 +97,24 @@ class Leading:
                 if str(error) != last_error:
                     log.warning("could not write a bootstrap object", extra={"error": str(error)})
 
-    def _ensure_objects(self, local: Local) -> None:
-        bootstrap.ensure(local, ipaddress.ip_network(self._options.service_cidr), self._options.port)
+    def _ensure_objects(self, local: Local, options: Options) -> None:
+        bootstrap.ensure(local, ipaddress.ip_network(options.service_cidr), options.port)
 
-    def _publish_client_ca(self, local: Local) -> None:
-        authority, front_proxy = (Path(self._options.pki_dir, name) for name in ("ca.crt", "front-proxy-ca.crt"))
+    def _publish_client_ca(self, local: Local, options: Options) -> None:
+        authority, front_proxy = (Path(options.pki_dir, name) for name in ("ca.crt", "front-proxy-ca.crt"))
         publish_client_ca(local, authority.read_text(), front_proxy.read_text() if front_proxy.exists() else "")
 
-    def _masters(self) -> list[str]:
+    def _serving_masters(self, options: Options) -> list[str]:
         """The addresses that can currently serve the API, as far as the leader knows."""
-        _, members = self._server.store.members()
+        _, members = self._store.members()
         hosts = {each["address"].rpartition(":")[0].strip("[]") for each in members if each["voter"] and each["heard"]}
-        return sorted({self._options.address, *hosts} - {""})
+        return sorted({options.address, *hosts} - {""})
 
-    def _run(self) -> None:
+    def _run(self, options: Options) -> None:
         while not self._ended.is_set():
             try:
-                self._server.quota.reconcile()  # on every master
-                self.look(_PERIOD)
+                self._quota.reconcile(options.quota)  # on every master
+                self.reconcile(options, _PERIOD)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
-                log.warning("leading: %s", error)
+                log.warning("a task of the leader failed", extra={"error": str(error)})
                 self._ended.wait(_PERIOD)

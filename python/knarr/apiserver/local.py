@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 from collections.abc import Callable, Mapping
 
@@ -89,3 +90,8 @@ class Local:
 
     def update(self, wanted: Object, subresource: str = "") -> Object:
         return self.request("update", *self.of(wanted), wanted["metadata"]["name"], subresource, body=wanted)
+
+
+def fence(local: Local, term: int) -> Local:
+    """Returns a client whose writes fail unless this master still leads in `term`."""
+    return Local(functools.partial(local.handle, term=term), local.plurals, *local.user)

@@ -5,14 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr import _core
+from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.errors import Conflict
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 ASK_SECONDS_MAX = 3.0
 
@@ -23,7 +20,7 @@ def api_addresses(members: Iterable[Object]) -> list[str]:
     return [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
 
 
-def working(server: ApiServer, members: list[Object]) -> list[Object]:
+def working(server: RouteContext, members: list[Object]) -> list[Object]:
     """Those that are ready, in this server's group."""
     own = server.store.standing()["member"]
     others = [each for each in members if each["id"] != own]
@@ -36,10 +33,10 @@ def working(server: ApiServer, members: list[Object]) -> list[Object]:
     return [each for each in members if each["id"] in ready]
 
 
-def require_majority_without(server: ApiServer, member: Object) -> None:
+def require_majority_without(server: RouteContext, member: Object) -> None:
     """Raises Conflict if the remaining masters would have no majority."""
     rest = [each for each in server.store.members()[1] if each["voter"] and each["id"] != member["id"]]
-    if server.shares or not member["voter"] or not rest:
+    if is_on_etcd(server) or not member["voter"] or not rest:
         return
     up = working(server, rest)
     if 2 * len(up) <= len(rest):
@@ -47,10 +44,10 @@ def require_majority_without(server: ApiServer, member: Object) -> None:
         raise Conflict(f"without {member['name']} the masters would have no majority: first start or remove {down}")
 
 
-def replaced_by(server: ApiServer, name: str) -> Object | None:
+def replaced_by(server: RouteContext, name: str) -> Object | None:
     """The member whose place a host with this name can take; None if there is none. Raises Conflict if it works."""
     member = next((each for each in server.store.members()[1] if each["name"] == name), None)
-    if member is None or server.shares:
+    if member is None or is_on_etcd(server):
         return None
     if working(server, [member]):
         raise Conflict(f"master {name} works, at {api_addresses([member])[0]}")

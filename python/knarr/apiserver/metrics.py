@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr import _core
+from knarr.apiserver.aggregation import Aggregator
+from knarr.apiserver.quota import SharedQuota
 from knarr.kits.process_metrics import build_info
 from knarr.kits.prometheus import Family, Sample, Type, gauge, text
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 _TOTALS: Final[tuple[tuple[str, str, Type, str], ...]] = (
     ("proposals", "knarr_store_proposals_total", "counter", "Commands proposed since start."),
@@ -34,22 +33,28 @@ _QUOTA = (
 )
 
 
-def server_metrics(server: ApiServer, version: Mapping[str, str]) -> str:
+def server_metrics(
+    store: _core.Store,
+    quota: SharedQuota,
+    aggregator: Aggregator,
+    scheduler: _core.Scheduler | None,
+    version: Mapping[str, str],
+) -> str:
     """None of them needs a leader."""
-    standing, stats, quota = server.store.standing(), server.store.stats(), server.quota.describe()
+    standing, stats, sizes = store.standing(), store.stats(), quota.describe()
     is_embedded = "log_bytes" in stats
     families = [
         build_info(version),
         gauge("knarr_leader", "Whether this master runs the scheduler and the controllers.", int(standing["leads"])),
         gauge("knarr_store_available", "Whether this master can read and write.", int(standing["serves"])),
-        *(gauge(name, words, quota[key]) for key, name, words in _QUOTA),
-        *server.aggregator.metrics(),
+        *(gauge(name, words, sizes[key]) for key, name, words in _QUOTA),
+        *aggregator.metrics(),
     ]
     if is_embedded:
-        families += raft_metrics(standing, server.store.members()[1])
+        families += raft_metrics(standing, store.members()[1])
     fsyncs = _core.fsync_metrics() if is_embedded else ""
-    scheduler = "" if server.scheduler is None else server.scheduler.metrics()
-    return text(families) + store_metrics(stats) + fsyncs + scheduler
+    scheduling = "" if scheduler is None else scheduler.metrics()
+    return text(families) + store_metrics(stats) + fsyncs + scheduling
 
 
 def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> list[Family]:

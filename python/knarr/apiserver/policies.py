@@ -11,15 +11,16 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from knarr import _core
 from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.openapi import custom_schemas, documents
 from knarr.apiserver.openapi.type_tables import table
+from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
-    from knarr.apiserver.server import ApiServer
 
 Kind = Mapping[str, Any]
 
@@ -33,14 +34,14 @@ _PREFIX: Final = "#/definitions/"
 class TypeChecks:
     """The policies that have been checked, by their revisions."""
 
-    def __init__(self, server: ApiServer) -> None:
-        self._server = server
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
         self._known: dict[str, int] = {}
 
-    def look(self, local: Local) -> None:
+    def reconcile(self, local: Local) -> None:
         """Check new and changed policies. Raises StatusError for a refused write."""
         try:
-            found = dict(self._server.machinery.revisions(*_RESOURCE))
+            found = dict(self._registry.machinery.revisions(*_RESOURCE))
         except KeyError:  # this server has no such kind
             return
         for name in [name for name, revision in found.items() if self._known.get(name) != revision]:
@@ -68,17 +69,19 @@ class TypeChecks:
 
     def check(self, policy: Object) -> list[Object]:
         """The policy's `expressionWarnings`."""
-        schemas = Schemas(self._server.kinds, lambda kind: schema_of(self._server, kind))
-        typed = [(name_of(kind), json.dumps(schemas.of(kind)).encode()) for kind in matched(policy, self._server.kinds)]
+        schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
+        typed = [
+            (name_of(kind), json.dumps(schemas.of(kind)).encode()) for kind in matched(policy, self._registry.kinds)
+        ]
         if not typed:
             return []
         wanted = policy["spec"].get("paramKind") or {}
         group, _, version = wanted.get("apiVersion", "").rpartition("/")
         params = None
-        for kind in self._server.kinds:
+        for kind in self._registry.kinds:
             if (kind["group"], kind["version"], kind["kind"]) == (group, version, wanted.get("kind")):
                 params = json.dumps(schemas.of(kind)).encode()
-        found = self._server.check_types(json.dumps(policy).encode(), typed, params)
+        found = _core.check_types(json.dumps(policy).encode(), typed, params)
         return [{"fieldRef": field, "warning": warning} for field, warning in found]
 
 

@@ -9,13 +9,11 @@ import json
 import logging
 from collections.abc import Iterable
 from dataclasses import asdict, dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr import _core
+from knarr.apiserver.local import Local
 from knarr.errors import StatusError
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -30,12 +28,12 @@ class MasterQuota:
 
 
 class SharedQuota:
-    """The quota of one server. Without `own`, the server publishes nothing and has the largest default."""
+    """The quota of one server. Without a value of its own, the server publishes nothing and has the largest default."""
 
-    def __init__(self, server: ApiServer) -> None:
-        self._server = server
-        self._core = _core.Quota(server.store, server.machinery)
-        self.own: MasterQuota | None = None
+    def __init__(self, store: _core.Store, machinery: _core.Machinery, local: Local) -> None:
+        self._store = store
+        self._local = local
+        self._core = _core.Quota(store, machinery)
         self._smallest = MasterQuota(_core.STORE_QUOTA_BYTES, "")
         self._core.set(self._smallest.bytes)
 
@@ -43,9 +41,9 @@ class SharedQuota:
         """The sizes of `_core.Quota.usage`, the master whose value applies, and whether it has the setting."""
         return self._core.usage() | {"master": self._smallest.master, "is_set": self._smallest.is_set}
 
-    def reconcile(self) -> None:
+    def reconcile(self, own: MasterQuota | None) -> None:
         """Use the smallest value, publish this master's, and delete those of removed masters. Call it regularly."""
-        if (own := self.own) is None:
+        if own is None:
             return
         records = self._core.published()
         masters = self._masters(records)
@@ -55,7 +53,7 @@ class SharedQuota:
             self._core.set(smallest.bytes)
             log.info("the store's quota is set", extra={"bytes": smallest.bytes, "master": smallest.master})
         self._smallest = smallest
-        standing = self._server.store.standing()
+        standing = self._store.standing()
         try:
             if standing["serves"] and own.master in masters and _parsed(records.get(own.master, "")) != own:
                 self._core.publish(own.master, json.dumps(asdict(own)))
@@ -67,15 +65,15 @@ class SharedQuota:
     def _masters(self, published: Iterable[str]) -> set[str]:
         """The names of those that count. On etcd, only running masters are members; a stopped one counts as long as its
         Node exists."""
-        members = {each["name"] for each in self._server.store.members()[1]}
+        members = {each["name"] for each in self._store.members()[1]}
         absent = [name for name in published if name not in members]
-        if absent and "log_bytes" not in self._server.store.stats():
+        if absent and "log_bytes" not in self._store.stats():
             members.update(filter(self._has_node, absent))
         return members
 
     def _has_node(self, name: str) -> bool:
         try:
-            self._server.local.request("get", "", "v1", "nodes", "", name, query={"resourceVersion": "0"})
+            self._local.request("get", "", "v1", "nodes", "", name, query={"resourceVersion": "0"})
         except StatusError as error:
             return error.code != 404
         return True

@@ -5,25 +5,25 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import astuple, dataclass, field
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import astuple
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr import _core
-from knarr._released import earlier_order
 from knarr.admission import configured_plugins
 from knarr.apiserver import audit, routes
 from knarr.apiserver.aggregation import Aggregator
-from knarr.apiserver.audit import AuditOptions
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.crds.definitions import Definitions
 from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
 from knarr.apiserver.health import HealthChecks
 from knarr.apiserver.http import Request, Response, Route, StreamedResponse, User
 from knarr.apiserver.leader_tasks import Leading
-from knarr.apiserver.local import Local
 from knarr.apiserver.metrics import server_metrics
-from knarr.apiserver.quota import MasterQuota, SharedQuota
+from knarr.apiserver.options import NODE_PORTS, Options
+from knarr.apiserver.quota import SharedQuota
+from knarr.apiserver.registry import Registry
 from knarr.apiserver.shares import RouteTime, ThreadShares
 from knarr.apiserver.usage import Usage, from_agent
 from knarr.errors import OpenError, StatusError
@@ -32,8 +32,6 @@ from knarr.files.scheduler_file import configured
 from knarr.kits import process_metrics
 from knarr.kits.crypto.pem import blocks
 from knarr.kits.objects import Object
-from knarr.kits.package_files import package_file
-from knarr.logs.settings import LogSettings
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit.backend import Backend
@@ -46,59 +44,18 @@ CoreResponse = tuple[int, str, "bytes | _core.ResponseStream", Mapping[str, str]
 
 # the Kubernetes API level that is served
 LEVEL = "1.34.2"
-NODE_PORTS = (30000, 32767)
+_NO_DRY_RUN = ("/knarr/", "/debug/flags/")
 ISSUER = "https://kubernetes.default.svc.cluster.local"
-# the server's own user, like kube-apiserver's loopback client
-SELF = ("system:apiserver", ["system:masters", "system:authenticated"])
-
-
-@earlier_order(5, "fsync", when=lambda value: isinstance(value, int))
-@dataclass(frozen=True, slots=True)
-class Options:
-    """One server of a cluster. pki_dir contains the ca, apiserver, kubelet-client and sa files (.crt, .key),
-    and for aggregated APIs front-proxy-ca.crt and the front-proxy-client files.
-    pod_ranges: the pod network and the prefix length of a node's range; with None, Nodes get no range. settings: what
-    joining hosts are told. member: how the store takes part in a group of several members, in the form of
-    `_core.Store.open`. etcd: the external store, in the form of `_core.Store.connect`; then store_dir is only for
-    snapshots. shares: what a joining master is told to use the same external store. scheduler_config: the file with a
-    KubeSchedulerConfiguration. node_ports: the first and the last NodePort. security: the settings that a joining
-    master inherits. security_fingerprints: the same, as masters compare them. encryption_file: the keys of encrypted
-    Secrets, if they are not in pki_dir. encrypt_new: whether an empty store begins with encryption.
-    login: the arguments of `_core.Gateway.set_authentication`. admission: the settings of plugins, by name.
-    checkpoint: what the embedded store must hold, in the form of `_core.Store.open`.
-    quota: the store's quota as far as this master is concerned."""
-
-    store_dir: str
-    pki_dir: str
-    address: str
-    port: int
-    service_cidr: str
-    pod_ranges: tuple[str, int] | None = None
-    fsync: bool = True
-    settings: Mapping[str, Any] = field(default_factory=dict)
-    member: Mapping[str, Any] | None = None
-    scheduler_config: str | None = None
-    etcd: Mapping[str, Any] | None = None
-    shares: Mapping[str, Any] = field(default_factory=dict)
-    node_ports: tuple[int, int] = NODE_PORTS
-    logs: LogSettings = field(default_factory=LogSettings)
-    security: Mapping[str, Any] = field(default_factory=dict, repr=False)
-    security_fingerprints: Mapping[str, str] = field(default_factory=dict)
-    encryption_file: str | None = None
-    encrypt_new: bool = False
-    audit: AuditOptions | None = None
-    login: tuple[bytes, Sequence[str]] | None = None
-    admission: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    checkpoint: tuple[int, int, int] | None = None
-    quota: MasterQuota | None = None
 
 
 class ApiServer:
     """A server and its parts. `open` creates one from files; the constructor takes the parts.
 
-    store: where objects are stored. kinds: the declarations that are served at first; `add_kinds` and `remove_kind`
-    change them later. authn: PEM texts (client_ca, ca, token_signing_key, kubelet_client_cert, kubelet_client_key) and
-    the issuer. admission: the declared plugins that are compiled into the kinds. routes: the ones that Python handles.
+    kinds: the declarations that are served at first.
+    authn: the issuer, and PEM texts (client_ca, ca, token_signing_key, kubelet_client_cert, kubelet_client_key).
+    admission: the plugins that are compiled into the kinds.
+    cold: the routes that Python handles.
+    options: the directories and the cluster's settings. Without them, hosts cannot join.
     """
 
     check_types = staticmethod(_core.check_types)
@@ -113,47 +70,71 @@ class ApiServer:
         service_cidr: str = "10.96.0.0/16",
         pod_ranges: tuple[str, int] | None = None,
         node_ports: tuple[int, int] = NODE_PORTS,
+        *,
+        options: Options | None = None,
+        encryption: EncryptionManager | None = None,
     ) -> None:
-        self.store = store
+        options = options or Options("", "", "127.0.0.1", 0, service_cidr)
         self.issuer: str = authn.get("issuer", ISSUER)
-        self.generation = 0
-        self.kinds: list[Object] = []
         self.admission = tuple(admission)
-        self.plurals: dict[tuple[str, str], str] = {}
-        self.machinery = _core.Machinery(store, type_table())
-        self.quota = SharedQuota(self)
-        self._cluster = {"serviceCidr": service_cidr, "podRanges": pod_ranges, "nodePorts": node_ports}
-        self.add_kinds(*kinds)
-        self.gateway = _core.Gateway(self.machinery, **authn)
-        self.local = Local(self.machinery.handle, self.plurals, *SELF)
-        self._health = HealthChecks(self.gateway)
+        self.store_dir = options.store_dir or None
+        self.pki_dir = options.pki_dir or None
+        self.address = options.address
+        self.settings = options.settings
+        self.shares = options.shares
+        self.logs = options.logs
+        self.security = options.security
+        self.security_fingerprints = options.security_fingerprints
+        self.controllers_in_process = options.controllers_in_process
+        self.host_metrics = options.host.metrics
+        self.hear_of_group = options.host.on_peer_group
+        self.set_log_level = options.host.set_log_level
+        self._group = options.host.group
+
+        ranges = {"serviceCidr": service_cidr, "podRanges": pod_ranges, "nodePorts": node_ports}
+        self._registry = registry = Registry(store, kinds, authn, self.admission, ranges)
+        self.store = store
+        self.machinery = registry.machinery
+        self.gateway = registry.gateway
+        self.local = registry.local
+        self.plurals = registry.plurals
+        self.encryption = encryption
+        self.quota = SharedQuota(store, self.machinery, self.local)
+        self.aggregator = Aggregator(registry)
+        self.definitions = Definitions(registry, self.aggregator.look)
+        self.leading = Leading(store, registry, self.quota)
+        self.usage = Usage(lambda node: from_agent(self.pki_dir, node))
         self.thread_shares = ThreadShares()
         self._route_time = RouteTime()
+        self._health = HealthChecks(self.gateway)
+        self._streams_lock = threading.Lock()
+        self._reload_lock = threading.Lock()
+
+        # These exist only in a running server.
+        self.port = 0
+        self.scheduler: _core.Scheduler | None = None
+        self.audit_backends: list[Backend] = []
         self._streams: Streams | None = None
-        self._streams_lock, self._reload_lock = threading.Lock(), threading.Lock()
+
         for route in cold:
             self.add_route(route)
-        self.scheduler: _core.Scheduler | None = None
-        self.leading: Leading | None = None
-        self.encryption: EncryptionManager | None = None
-        self.controllers_in_process = False
-        self.aggregator = Aggregator(self)
-        self.definitions = Definitions(self)
-        self.pki_dir: str | None = None
-        self.usage = Usage(lambda node: from_agent(self.pki_dir, node))
-        self.store_dir: str | None = None
-        self.address = "127.0.0.1"
-        self.port = 0
-        self.settings: Mapping[str, Any] = {}
-        self.shares: Mapping[str, Any] = {}
-        self.logs = LogSettings()
-        self.security: Mapping[str, Any] = {}
-        self.security_fingerprints: Mapping[str, str] = {}
-        self.host_metrics: Callable[[], str] = str  # further text for /metrics
-        self.audit_backends: list[Backend] = []
-        self.group: Object | None = None  # this master's group: id, recoveries, founded
-        self.hear_of_group: Callable[[Any], None] | None = None  # another master names its own
         self.set_documents(authn["ca"])
+        if self.pki_dir is not None:
+            self.aggregator.load_certificate(Path(self.pki_dir))
+        if options.login is not None:
+            self.gateway.set_authentication(*options.login)
+
+    @property
+    def kinds(self) -> list[Object]:
+        return self._registry.kinds
+
+    @property
+    def generation(self) -> int:
+        return self._registry.generation
+
+    @property
+    def group(self) -> Object | None:
+        return self._group() if self._group else None
 
     @classmethod
     def open(cls, options: Options) -> ApiServer:
@@ -185,7 +166,7 @@ class ApiServer:
             "kubelet_client_key": (pki / "kubelet-client.key").read_bytes(),
             "issuer": ISSUER,
         }
-        made = cls(
+        return cls(
             store,
             all_kinds(),
             authn,
@@ -194,15 +175,9 @@ class ApiServer:
             options.service_cidr,
             options.pod_ranges,
             options.node_ports,
+            options=options,
+            encryption=encryption,
         )
-        made.aggregator.load_certificate(pki)
-        if options.login is not None:
-            made.gateway.set_authentication(*options.login)
-        made.store_dir, made.encryption = options.store_dir, encryption
-        made.pki_dir, made.address, made.settings = options.pki_dir, options.address, options.settings
-        made.shares, made.logs = options.shares, options.logs
-        made.security, made.security_fingerprints = options.security, options.security_fingerprints
-        return made
 
     def start(self, options: Options) -> None:
         """Create the initial objects, start the scheduler, and serve. Raises OpenError if the port cannot be opened, or
@@ -214,17 +189,15 @@ class ApiServer:
         self._health.start()
         self._health.done("kinds")
         if options.audit is not None:
-            self.audit_backends = audit.start(self, options.audit)
-        self.quota.own = options.quota
-        self.quota.reconcile()
-        self.leading = Leading(self, options)
-        self.leading.look(0)
+            self.audit_backends = audit.start(self._registry, options.audit)
+        self.quota.reconcile(options.quota)
+        self.leading.reconcile(options, 0)
         self._health.done("leading")
-        self.definitions.look()
+        self.definitions.reconcile()
         self._health.done("definitions")
         self.aggregator.start()
         self._health.done("aggregator")
-        self.scheduler = self._scheduler(options.scheduler_config)
+        self.scheduler = self._start_scheduler(options.scheduler_config)
         pki = Path(options.pki_dir)
         for host in dict.fromkeys((options.address, "127.0.0.1")):
             try:
@@ -233,13 +206,13 @@ class ApiServer:
             except OSError as error:
                 what = f"{host}:{options.port} cannot be opened: {error.strerror or error}"
                 raise OpenError(what, "choose another --port") from None
-        self.leading.start()
+        self.leading.start(options)
         self.definitions.start()
         if self.encryption is not None:
             self.encryption.start(self.local)
-        log.info("serving on %s:%d", options.address, self.port)
+        log.info("serving", extra={"address": options.address, "port": self.port})
 
-    def _scheduler(self, file: str | None) -> _core.Scheduler:
+    def _start_scheduler(self, file: str | None) -> _core.Scheduler:
         try:
             return configured(
                 file, lambda text: _core.Scheduler(self.gateway, text), logging.getLogger(__name__).warning
@@ -270,8 +243,7 @@ class ApiServer:
         self._health.stop()
         self.definitions.stop()
         self.aggregator.stop()
-        if self.leading is not None:
-            self.leading.stop()
+        self.leading.stop()
         if self.scheduler is not None:
             self.scheduler.stop()
         if self.encryption is not None:
@@ -286,7 +258,8 @@ class ApiServer:
 
     def publish(self) -> None:
         """Update the metrics that the gateway does not count itself. The route /metrics calls this at each request."""
-        self.gateway.set_metrics("store", server_metrics(self, version()) + self.host_metrics())
+        text = server_metrics(self.store, self.quota, self.aggregator, self.scheduler, process_metrics.version(LEVEL))
+        self.gateway.set_metrics("store", text + self.host_metrics())
 
     def set_documents(self, ca: bytes) -> None:
         """What anonymous clients and token verifiers may request: the version, the CA, the public keys of tokens."""
@@ -299,7 +272,7 @@ class ApiServer:
             "id_token_signing_alg_values_supported": ["ES256"],
         }
         for path, content_type, body in (
-            ("/version", "application/json", json.dumps(version(), indent=2).encode()),
+            ("/version", "application/json", json.dumps(process_metrics.version(LEVEL), indent=2).encode()),
             ("/ca.crt", "application/x-pem-file", ca),
             ("/.well-known/openid-configuration", "application/json", json.dumps(discovery).encode()),
             ("/openid/v1/jwks", "application/jwk-set+json", keys.encode()),
@@ -309,37 +282,20 @@ class ApiServer:
     def add_kinds(self, *kinds: Kind) -> None:
         """Start to serve kinds, all in one step, so that the versions of one kind change together. A kind with the same
         group, version and plural is replaced, and its watches end. Raises ValueError; then none is added."""
-        documents = [kind.encode(self.admission, self._cluster) for kind in kinds]
-        hooks = [dict(kind.hooks or {}) for kind in kinds]
-        self.machinery.add_kinds(list(zip(documents, hooks, strict=True)))
-        kinds = tuple(kind for kind in kinds if kind.custom is None or kind.custom.served)
-        added = {(kind.group, kind.version, kind.plural) for kind in kinds}
-        others = [each for each in self.kinds if (each["group"], each["version"], each["plural"]) not in added]
-        self.kinds = [*others, *(one for one in map(_known, documents) if one.get("custom", {}).get("served", True))]
-        self.plurals.update({(kind.group, kind.kind): kind.plural for kind in kinds})
-        self.generation += 1
-
-    def add_kind(self, kind: Kind) -> None:
-        """`add_kinds` with one kind."""
-        self.add_kinds(kind)
+        self._registry.add_kinds(*kinds)
 
     def restrict_kind(self, group: str, plural: str, verbs: Iterable[str]) -> None:
         """Show only these verbs of a kind in discovery."""
-        self.kinds = [
-            each | {"verbs": list(verbs)} if (each["group"], each["plural"]) == (group, plural) else each
-            for each in self.kinds
-        ]
-        self.generation += 1
+        self._registry.restrict_kind(group, plural, verbs)
 
     def remove_kind(self, group: str, version: str, plural: str) -> None:
         """Stop serving a kind: its watches end, and it disappears from discovery and OpenAPI. Its stored objects
         remain. Raises KeyError if it is not served."""
-        self.machinery.remove_kind(group, version, plural)
-        gone = (group, version, plural)
-        self.kinds = [each for each in self.kinds if (each["group"], each["version"], each["plural"]) != gone]
-        self.plurals.clear()
-        self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in self.kinds})
-        self.generation += 1
+        self._registry.remove_kind(group, version, plural)
+
+    def add_kind(self, kind: Kind) -> None:
+        """`add_kinds` with one kind."""
+        self.add_kinds(kind)
 
     def add_route(self, route: Route) -> None:
         """Add a cold route. It replaces one with the same method and pattern."""
@@ -354,6 +310,8 @@ class ApiServer:
         """A route in the form that the core calls. A StatusError becomes its Status; the core reports all other
         exceptions."""
 
+        context: RouteContext = self
+
         def handle(asked: Any) -> CoreResponse:
             request = Request(
                 user=_user(asked.user),
@@ -366,10 +324,11 @@ class ApiServer:
                 query_pairs=asked.query,
             )
             try:
-                if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith("/knarr/"):
+                if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith(_NO_DRY_RUN):
                     raise StatusError.bad_request("dryRun is not supported")
                 with self._route_time.turn(request.user):
                     answer = route.handler(self, request)
+                answer = route.handler(context, request)
                 if isinstance(answer, StreamedResponse):
                     return 200, answer.content_type, self._start_stream(request.user, answer), {}
             except StatusError as error:
@@ -418,22 +377,3 @@ def _token_keys(pki: Path) -> list[bytes]:
 
 def _user(user: _core.User) -> User:
     return User(user.name, user.uid, tuple(user.groups), {key: tuple(values) for key, values in user.extra.items()})
-
-
-def _known(document: bytes) -> Object:
-    """What discovery and OpenAPI need of a kind's document. The schemas of custom kinds are large, and are read again
-    when they are needed."""
-    known: Object = json.loads(document)
-    if "custom" in known:
-        known["custom"] = {key: value for key, value in known["custom"].items() if key != "schema"}
-    return known
-
-
-def version() -> Object:
-    """The content of /version: the level of the API, and the name of this server."""
-    return process_metrics.version(LEVEL)
-
-
-def type_table() -> bytes:
-    """The committed table of API types, in the core's format."""
-    return package_file("api/_tables/types.json.zz").read_bytes()

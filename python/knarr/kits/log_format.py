@@ -7,6 +7,7 @@ import logging
 import sys
 import time
 
+LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
@@ -42,3 +43,9 @@ def log_to_stderr() -> None:
     formatter.converter = time.gmtime
     handler.setFormatter(formatter)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
+
+
+def set_level(level: str) -> None:
+    """Set this process's level to one of LEVELS. Libraries log no debug lines, which might contain credentials."""
+    logging.getLogger().setLevel(max(LEVELS[level], logging.INFO))
+    logging.getLogger("knarr").setLevel(LEVELS[level])

@@ -99,11 +99,16 @@ class Cluster:
             folder = self._folder or endings.enter_context(in_memory())
             config = self._prepare(folder)
             options = Options(
-                str(config.paths.store), str(config.paths.pki), _HOST, 0, config.service_cidr, fsync=False
+                str(config.paths.store),
+                str(config.paths.pki),
+                _HOST,
+                0,
+                config.service_cidr,
+                fsync=False,
+                controllers_in_process=self._controllers != (),
             )
             self._server = server = ApiServer.open(options)
             endings.callback(server.stop)
-            server.controllers_in_process = self._controllers != ()
             server.start(options)
             ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig

@@ -7,21 +7,19 @@ import threading
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr import _core
 from knarr.apiserver.aggregation.api_services import RESOURCE, group_version, is_available, is_remote
-from knarr.apiserver.aggregation.documents import OpenApi, Published
+from knarr.apiserver.aggregation.documents import Published
 from knarr.apiserver.aggregation.monitor import Monitor
 from knarr.apiserver.aggregation.registration import Registration
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.discovery import GroupVersion, Priority, Registered
+from knarr.apiserver.openapi.documents import OpenApi
+from knarr.apiserver.registry import Registry
 from knarr.errors import NotFound
 from knarr.kits.objects import Object
 from knarr.kits.prometheus import Counter, Family, Sample
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,9 +43,10 @@ class Snapshot:
 class Aggregator:
     """The APIServices of a server. `snapshot` is replaced when they, or the documents of their servers, change."""
 
-    def __init__(self, server: ApiServer) -> None:
+    def __init__(self, server: Registry) -> None:
+        """An `ApiServer` can stand in for its registry."""
         self.snapshot = Snapshot()
-        self._server = server
+        self._registry = server
         self._core = _core.Aggregator(server.gateway)
         self._registration = Registration(server)
         self._api_services: dict[str, Object] = {}
@@ -79,10 +78,10 @@ class Aggregator:
     def look(self, term: int) -> None:
         """Read the APIServices that have changed. It never waits for another server. term: 0 unless this master
         leads."""
-        if (RESOURCE[0], "APIService") not in self._server.plurals:  # a server that was assembled without the kind
+        if (RESOURCE[0], "APIService") not in self._registry.plurals:  # a server that was assembled without the kind
             return
         found = {}
-        for name, revision in self._server.machinery.revisions(*RESOURCE):
+        for name, revision in self._registry.machinery.revisions(*RESOURCE):
             known = self._api_services.get(name)
             if known is None or int(known["metadata"]["resourceVersion"]) != revision:
                 known = self._read(name)
@@ -110,7 +109,7 @@ class Aggregator:
     def _read(self, name: str) -> Object | None:
         try:
             # Any state will do, so this needs no leader.
-            return self._server.local.request("get", *RESOURCE, name=name, query={"resourceVersion": "0"})
+            return self._registry.local.request("get", *RESOURCE, name=name, query={"resourceVersion": "0"})
         except NotFound:
             return None
 
@@ -124,7 +123,7 @@ class Aggregator:
             if name in self._monitors:
                 self._monitors[name].update(api_service)
             else:
-                self._monitors[name] = Monitor(self._server, self._core, api_service, self._publish)
+                self._monitors[name] = Monitor(self._registry, self._core, api_service, self._publish)
                 self._monitors[name].start()
 
     def _publish(self) -> None:

@@ -16,6 +16,7 @@ from knarr.apiserver import discovery
 from knarr.apiserver.discovery import GroupVersion
 from knarr.apiserver.http import JSON
 from knarr.apiserver.openapi import gnostic
+from knarr.apiserver.openapi.documents import OpenApi
 from knarr.kits.objects import Object
 
 log = logging.getLogger("knarr.apiserver")
@@ -29,15 +30,6 @@ _MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionE
 
 class UnusableError(Exception):
     """The server has no discovery for the group version."""
-
-
-@dataclass(frozen=True, slots=True)
-class OpenApi:
-    """The documents of one group version. v3_url: contains the hash of v3. v2: paths and definitions, in JSON."""
-
-    v3_url: str = ""
-    v3: bytes | None = None
-    v2: bytes | None = None
 
 
 @dataclass(frozen=True, slots=True)

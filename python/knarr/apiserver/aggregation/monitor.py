@@ -8,7 +8,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr import _core
 from knarr.apiserver.aggregation import documents
@@ -21,12 +21,10 @@ from knarr.apiserver.aggregation.api_services import (
     with_availability,
 )
 from knarr.apiserver.http import JSON
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import fence
+from knarr.apiserver.registry import Registry
 from knarr.errors import Conflict, NotFound
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -41,11 +39,11 @@ class Monitor(threading.Thread):
     """published: the server's documents; None if it cannot be reached. on_change is called when they have changed."""
 
     def __init__(
-        self, server: ApiServer, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
+        self, registry: Registry, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
     ) -> None:
         super().__init__(name="knarr-apiservice")
         self.published: documents.Published | None = None
-        self._server = server
+        self._registry = registry
         self._fetch = functools.partial(core.fetch, *group_version(api_service))
         self._api_service = api_service
         self._on_change = on_change
@@ -92,7 +90,7 @@ class Monitor(threading.Thread):
 
     def _read_service(self, reference: Object) -> tuple[Object | None, list[Object]]:
         namespace, name = reference["namespace"], reference["name"]
-        request = self._server.local.request
+        request = self._registry.local.request
         try:
             service = request("get", "", "v1", "services", namespace, name, query=_ANY_STATE)
         except NotFound:
@@ -126,9 +124,9 @@ class Monitor(threading.Thread):
 
     def _write_status(self, api_service: Object) -> None:
         desired = with_availability(api_service, self._availability)
-        if desired is None or self._ended or not (term := self._server.gateway.leads(0, 0)):
+        if desired is None or self._ended or not (term := self._registry.gateway.leads(0, 0)):
             return
-        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        local = fence(self._registry.local, term)
         try:
             local.request("update", *RESOURCE, "", desired["metadata"]["name"], "status", body=desired)
         except (Conflict, NotFound):

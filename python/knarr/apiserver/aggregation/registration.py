@@ -6,20 +6,17 @@ Source: kube-aggregator `pkg/controllers/autoregister`.
 from __future__ import annotations
 
 import contextlib
-import functools
 import logging
 import threading
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.apiserver.aggregation.api_services import LOCAL, RESOURCE, is_remote, with_availability
 from knarr.apiserver.discovery import default_priority
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import Local, fence
+from knarr.apiserver.registry import Registry
 from knarr.errors import AlreadyExists, Conflict, NotFound
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -74,8 +71,8 @@ def writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, sta
 class Registration:
     """The writes have their own thread, because an admission webhook may hold them up."""
 
-    def __init__(self, server: ApiServer) -> None:
-        self._server = server
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
         self._state: tuple[int, list[Object], Mapping[str, Object]] = (0, [], {})
         self._started_term = 0
         self._woken = threading.Event()
@@ -95,7 +92,7 @@ class Registration:
 
     def notify(self, term: int, existing: Mapping[str, Object]) -> None:
         """Call this when the served kinds agree with the definitions in the store."""
-        state = term, self._server.kinds, existing
+        state = term, self._registry.kinds, existing
         if state != self._state:
             self._state = state
             self._woken.set()
@@ -112,7 +109,7 @@ class Registration:
         term, kinds, existing = self._state
         if not term:
             return True
-        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        local = fence(self._registry.local, term)
         try:
             for write in writes(local_api_services(kinds), existing, starting=term != self._started_term):
                 with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # it has changed, so `notify` follows

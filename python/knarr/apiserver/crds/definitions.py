@@ -8,23 +8,21 @@ tells the aggregator to read changed APIServices.
 
 from __future__ import annotations
 
-import functools
 import json
 import logging
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.apiserver.crds import custom_kinds
 from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, Summary
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import Local, fence
+from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -53,8 +51,9 @@ class _Known:
 class Definitions:
     """The kinds of all definitions, and the thread that keeps them up to date."""
 
-    def __init__(self, server: ApiServer) -> None:
-        self._server = server
+    def __init__(self, registry: Registry, on_reconciled: Callable[[int], None]) -> None:
+        self._on_reconciled = on_reconciled  # Gets this master's term, or 0 if it does not lead.
+        self._registry = registry
         self._known: dict[str, _Known] = {}
         self._seen = 0
         self._ended = threading.Event()
@@ -70,12 +69,12 @@ class Definitions:
         if self._thread.ident is not None:
             self._thread.join()
 
-    def look(self) -> None:
+    def reconcile(self) -> None:
         """Serve what has been defined by now and, as the leader, do what is pending. A definition that fails is logged,
         and tried again by the next call."""
-        self._seen = self._server.gateway.defined(self._seen, 0)
-        term = self._server.gateway.leads(0, 0)
-        found = dict(self._server.machinery.revisions(GROUP, "v1", PLURAL))
+        self._seen = self._registry.gateway.defined(self._seen, 0)
+        term = self._registry.gateway.leads(0, 0)
+        found = dict(self._registry.machinery.revisions(GROUP, "v1", PLURAL))
         for name in self._known.keys() - found.keys():
             self._remove(self._known.pop(name), frozenset())
         # Names that a removed definition has freed may be wanted by others.
@@ -85,22 +84,22 @@ class Definitions:
             try:
                 self._update(name, term)
             except Exception as error:  # noqa: BLE001 - the other kinds must be served
-                log.warning("definition %s: %s", name, error)
-        self._server.aggregator.look(term)
-        self._server.gateway.serve_defined(self._seen)
+                log.warning("could not serve a definition", extra={"definition": name, "error": str(error)})
+        self._on_reconciled(term)
+        self._registry.gateway.serve_defined(self._seen)
 
     def _run(self) -> None:
         while not self._ended.is_set():
             try:
-                self._server.gateway.defined(self._seen, _PERIOD)
+                self._registry.gateway.defined(self._seen, _PERIOD)
                 if not self._ended.is_set():
-                    self.look()
+                    self.reconcile()
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
-                log.warning("definitions: %s", error)
+                log.warning("could not read the definitions", extra={"error": str(error)})
                 self._ended.wait(_PERIOD)
 
     def _update(self, name: str, term: int) -> None:
-        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        local = fence(self._registry.local, term)
         try:
             # Any state will do, so this needs no leader.
             definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
@@ -152,24 +151,24 @@ class Definitions:
             if known is not None:
                 self._remove(known, served)
             if self._overlaps(new.summary.group, plural):
-                log.warning("%s is not served: there is a built-in kind with this name", name)
+                log.warning("a definition is not served: a built-in kind has its name", extra={"definition": name})
             else:
-                self._server.add_kinds(*kinds)
+                self._registry.add_kinds(*kinds)
                 new = replace(new, plural=plural, served=served)
         elif known is not None:
             self._remove(known, frozenset())
         if deleting and new.served and (known is None or not known.deleting or known.form != form):
-            self._server.restrict_kind(new.summary.group, plural, _LEAVING)
+            self._registry.restrict_kind(new.summary.group, plural, _LEAVING)
         self._known[name] = new
 
     def _overlaps(self, group: str, plural: str) -> bool:
         return any(
-            (each["group"], each["plural"]) == (group, plural) and "custom" not in each for each in self._server.kinds
+            (each["group"], each["plural"]) == (group, plural) and "custom" not in each for each in self._registry.kinds
         )
 
     def _remove(self, known: _Known, kept: frozenset[str]) -> None:
         for version in known.served - kept:
-            self._server.remove_kind(known.summary.group, version, known.plural)
+            self._registry.remove_kind(known.summary.group, version, known.plural)
 
     def _empty(self, local: Local, definition: Object, now: str) -> None:
         """Delete the objects of a deleted definition. Once they are gone, the definition may go too."""
@@ -200,10 +199,10 @@ class Definitions:
         self._patch(local, definition, {"metadata": {"finalizers": finalizers or None}})
 
 
-def schema_of(server: ApiServer, kind: Any) -> Object:
+def schema_of(local: Local, kind: Any) -> Object:
     """The schema of a custom kind (its document), read from its definition. Raises StatusError if that is gone."""
     name = kind["definedBy"]["name"]
-    definition = server.local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
+    definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
     versions = definition["spec"]["versions"]
     found: Object = next((each for each in versions if each["name"] == kind["version"]), {})
     schema: Object = (found.get("schema") or {}).get("openAPIV3Schema") or {}

@@ -8,7 +8,7 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -24,7 +24,7 @@ from knarr.kits.system.paths import make_directory
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
-    from knarr.apiserver.server import Options
+    from knarr.apiserver.options import Options
 
 log = logging.getLogger("knarr.apiserver")
 
@@ -71,16 +71,14 @@ def _locked_if_free(directory: Path) -> Iterator[bool]:
 
 
 class EncryptionManager:
-    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails.
-
-    shared_keys_may_differ: whether a rotation of the CA or the token key may have reached only some masters."""
+    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails."""
 
     def __init__(self, store: _core.Store, file: KeyFile, options: Options) -> None:
         self._store, self._core, self._file = store, _core.Encryption(store), file
         self._pki, self._data_dir = Path(options.pki_dir), Path(options.store_dir).parent
         self._name: str = (options.etcd or options.member or {}).get("name", "")
         self._on_etcd = options.etcd is not None
-        self.shared_keys_may_differ: Callable[[], bool] = bool
+        self._is_rotating_keys = options.host.is_rotating_keys
         self._local: Local | None = None
         self._file_lock = threading.Lock()
         self._stopped = threading.Event()
@@ -145,7 +143,7 @@ class EncryptionManager:
         if self._store.standing()["level"] < LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
         # A master with other keys could neither get the first key, nor read the Secret that has the others.
-        if self.shared_keys_may_differ():
+        if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
         return self._begin(state, self._first_key(), self._shared_keys(), Change(was_plain=True))
 

@@ -11,12 +11,12 @@ from __future__ import annotations
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
-from knarr.apiserver.aggregation.documents import OpenApi
 from knarr.apiserver.discovery import GroupVersion, group_version
-from knarr.apiserver.openapi import custom_schemas
+from knarr.apiserver.openapi import custom_schemas, gnostic
 from knarr.apiserver.openapi import paths as openapi_paths
 from knarr.apiserver.openapi.type_tables import table
 from knarr.kits.objects import Object
@@ -102,6 +102,15 @@ PLAIN: dict[str, Object] = {
     "bytes": {"type": "string", "format": "byte"},
 }
 ZERO: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64": 0, "double": 0.0}
+
+
+@dataclass(frozen=True, slots=True)
+class OpenApi:
+    """The documents of one group version. v3_url: contains the hash of v3. v2: paths and definitions, in JSON."""
+
+    v3_url: str = ""
+    v3: bytes | None = None
+    v2: bytes | None = None
 
 
 class Schemas:
@@ -285,8 +294,6 @@ class BuiltIn:
 
     @cached_property
     def v2_protobuf(self) -> bytes:
-        from knarr.apiserver.openapi import gnostic
-
         head = {"swagger": "2.0", "info": self.info, "securityDefinitions": SECURITY}
         return gnostic.encode(head | self.swagger() | {"security": [{"BearerToken": []}]})
 
@@ -314,8 +321,6 @@ class OfCustom:
 
     @cached_property
     def v2_protobuf(self) -> bytes:
-        from knarr.apiserver.openapi import gnostic
-
         return gnostic.encode(self.make(2))
 
 
@@ -400,8 +405,6 @@ class Documents:
 
     @cached_property
     def v2_protobuf(self) -> bytes:
-        from knarr.apiserver.openapi import gnostic
-
         # Protobuf messages are merged by joining them.
         remote = [gnostic.encode(self._remote_v2)] if self.remote else []
         return b"".join([self.built_in.v2_protobuf, *(each.v2_protobuf for each in self.custom.values()), *remote])

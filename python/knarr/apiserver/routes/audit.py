@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
-
-def backends(server: ApiServer, request: Request) -> Response:
+def backends(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/audit"""
     return answer(request, {"backends": [backend.status() for backend in server.audit_backends]}, protobuf=False)
 

@@ -6,15 +6,13 @@ Source: kubernetes `pkg/registry/core/componentstatus`.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer, wants_table
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.values import selector_matches
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 _PATH: Final = "/api/v1/componentstatuses"
 _WARNING: Final = '299 - "v1 ComponentStatus is deprecated in v1.19+"'
@@ -26,7 +24,7 @@ _COLUMNS: Final = {
 }
 
 
-def list_statuses(server: ApiServer, request: Request) -> Response:
+def list_statuses(server: RouteContext, request: Request) -> Response:
     """GET /api/v1/componentstatuses"""
     labels, fields = (request.query.get(name, "") for name in ("labelSelector", "fieldSelector"))
     try:
@@ -40,7 +38,7 @@ def list_statuses(server: ApiServer, request: Request) -> Response:
     return _respond(request, {"kind": "ComponentStatusList", "apiVersion": "v1", "metadata": {}, "items": items}, items)
 
 
-def get_status(server: ApiServer, request: Request) -> Response:
+def get_status(server: RouteContext, request: Request) -> Response:
     """GET /api/v1/componentstatuses/{name}"""
     found = _statuses(server).get(request.params["name"])
     if found is None:
@@ -48,7 +46,7 @@ def get_status(server: ApiServer, request: Request) -> Response:
     return _respond(request, {"kind": "ComponentStatus", "apiVersion": "v1"} | found, [found])
 
 
-def _statuses(server: ApiServer) -> dict[str, Object]:
+def _statuses(server: RouteContext) -> dict[str, Object]:
     has_controllers = server.controllers_in_process or server.gateway.has_controllers()
     checks = (
         ("controller-manager", has_controllers, "no controllers are connected to this master"),

@@ -9,14 +9,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from knarr.apiserver import discovery
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-    from knarr.apiserver.server import ApiServer
 
     Make = Callable[[discovery.Registered], Object | None]
 
@@ -25,7 +24,7 @@ _cache: dict[tuple[int, object, str, str], tuple[bytes, str]] = {}
 DOCUMENTS_MAX = 256
 
 
-def _answer(server: ApiServer, request: Request, form: str, make: Make) -> Response:
+def _answer(server: RouteContext, request: Request, form: str, make: Make) -> Response:
     snapshot = server.aggregator.snapshot
     key = (id(server), (server.generation, snapshot.generation), request.path, form)
     known = _cache.get(key)
@@ -50,7 +49,7 @@ def _answer(server: ApiServer, request: Request, form: str, make: Make) -> Respo
     return Response(200, body, headers=headers | {"cache-control": "no-cache, private"})
 
 
-def api(server: ApiServer, request: Request) -> Response:
+def api(server: RouteContext, request: Request) -> Response:
     form = discovery.accepted_form(request.headers.get("accept", ""))
     if form:
         return _answer(server, request, form, lambda _: discovery.aggregated(server.kinds, True, form))
@@ -60,27 +59,27 @@ def api(server: ApiServer, request: Request) -> Response:
     )
 
 
-def apis(server: ApiServer, request: Request) -> Response:
+def apis(server: RouteContext, request: Request) -> Response:
     form = discovery.accepted_form(request.headers.get("accept", ""))
     if form:
         return _answer(server, request, form, lambda more: discovery.aggregated(server.kinds, False, form, more))
     return _answer(server, request, "", lambda more: discovery.api_group_list(server.kinds, more))
 
 
-def root(server: ApiServer, request: Request) -> Response:
+def root(server: RouteContext, request: Request) -> Response:
     return _answer(server, request, "", lambda more: discovery.paths(server.kinds, more))
 
 
-def core(server: ApiServer, request: Request) -> Response:
+def core(server: RouteContext, request: Request) -> Response:
     return _answer(server, request, "", lambda _: discovery.api_resource_list(server.kinds, "", "v1"))
 
 
-def group(server: ApiServer, request: Request) -> Response:
+def group(server: RouteContext, request: Request) -> Response:
     name = request.params["group"]
     return _answer(server, request, "", lambda more: discovery.api_group(server.kinds, name, more))
 
 
-def version(server: ApiServer, request: Request) -> Response:
+def version(server: RouteContext, request: Request) -> Response:
     of = request.params["group"], request.params["version"]
     return _answer(server, request, "", lambda _: discovery.api_resource_list(server.kinds, *of))
 

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.errors import Conflict, StatusError
 from knarr.files.kube_file import KubeFileError
@@ -14,13 +15,12 @@ from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.encryption.manager import EncryptionManager
-    from knarr.apiserver.server import ApiServer
 
 PATH = "/knarr/v1/encryption"
 
 
 @contextmanager
-def manager(server: ApiServer) -> Iterator[EncryptionManager]:
+def manager(server: RouteContext) -> Iterator[EncryptionManager]:
     """The server's manager, whose errors become StatusError."""
     if server.encryption is None:
         raise StatusError.unavailable("this server has no directory")
@@ -32,25 +32,25 @@ def manager(server: ApiServer) -> Iterator[EncryptionManager]:
         raise StatusError.unavailable(str(cause)) from None
 
 
-def status(server: ApiServer, request: Request) -> Response:
+def status(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/encryption"""
     with manager(server) as encryption:
         return answer(request, encryption.status(), protobuf=False)
 
 
-def enable(server: ApiServer, request: Request) -> Response:
+def enable(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/encryption/enable"""
     with manager(server) as encryption:
         return answer(request, {"begun": encryption.enable()}, 202, protobuf=False)
 
 
-def rotate(server: ApiServer, request: Request) -> Response:
+def rotate(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/encryption/rotate"""
     with manager(server) as encryption:
         return answer(request, {"begun": encryption.rotate()}, 202, protobuf=False)
 
 
-def keys_for_new_master(server: ApiServer) -> Object:
+def keys_for_new_master(server: RouteContext) -> Object:
     """What the response to a joining master says about encryption."""
     with manager(server) as encryption:
         return {"encryptionKeys": encryption.keys_for_new_master()}

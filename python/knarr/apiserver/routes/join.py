@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.apiserver import hosts, membership
+from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
@@ -34,7 +35,6 @@ from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
 
-    from knarr.apiserver.server import ApiServer
 
 JOIN, CERTIFICATES, LEAVE = "/knarr/v1/join", "/knarr/v1/certificates", "/knarr/v1/leave"
 NODE_PREFIX = "system:node:"
@@ -51,7 +51,7 @@ REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
 LEASE_SECONDS = 40  # as nodes say of their own: after it a name may be another's
 
 
-def join(server: ApiServer, request: Request) -> Response:
+def join(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/join"""
     asked = request.object("knarr.dev/v1", "Join")
     if asked.get("settingsOnly"):
@@ -80,7 +80,7 @@ def join(server: ApiServer, request: Request) -> Response:
     replaced = membership.replaced_by(server, name) if asked.get("replaces") else None
     # with the CA's key, a master can be any node anyway
     claim(server, name, address, may_replace=True, may_move=replaced is not None)
-    if server.shares:
+    if is_on_etcd(server):
         told["keys"] = admit_master(server, name, asked)
         told["store"] = server.shares
         return answer(request, told | keys_for_new_master(server))
@@ -97,7 +97,7 @@ def join(server: ApiServer, request: Request) -> Response:
     return answer(request, told | keys_for_new_master(server))  # last: from now on, a rotation waits for this master
 
 
-def admit_master(server: ApiServer, name: str, asked: Object) -> dict[str, str]:
+def admit_master(server: RouteContext, name: str, asked: Object) -> dict[str, str]:
     """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
     folder, files = pki_dir(server), {}
     if asked.get("raftCA"):  # the certificates of an older version do not say when it joined
@@ -107,12 +107,12 @@ def admit_master(server: ApiServer, name: str, asked: Object) -> dict[str, str]:
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION) if (folder / file).exists()}
 
 
-def requires_raft_ca(server: ApiServer) -> bool:
+def requires_raft_ca(server: RouteContext) -> bool:
     """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
     return bool(server.store.standing()["level"] >= RAFT_CA_LEVEL)
 
 
-def renew(server: ApiServer, request: Request) -> Response:
+def renew(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/certificates"""
     asked = request.object("knarr.dev/v1", "Renewal")
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
@@ -131,7 +131,7 @@ def renew(server: ApiServer, request: Request) -> Response:
     return answer(request, {"certificates": certificates})
 
 
-def leave(server: ApiServer, request: Request) -> Response:
+def leave(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
     asked = request.object("knarr.dev/v1", "Departure")
     name = text(asked, "name")
@@ -148,13 +148,13 @@ def leave(server: ApiServer, request: Request) -> Response:
             if error.code != 404:
                 raise
     # A master that still votes keeps its access. On etcd, a stopped one is listed until its lease ends.
-    stays = [each for each in server.store.members()[1] if not server.shares or is_own(server, each)]
+    stays = [each for each in server.store.members()[1] if not is_on_etcd(server) or is_own(server, each)]
     if len(name) <= REVOCABLE_LENGTH_MAX and NODE_NAME.fullmatch(name) and all(each["name"] != name for each in stays):
         hosts.revoke(server.local, name, is_master)
     return answer(request, {"name": name})
 
 
-def is_own(server: ApiServer, member: Object) -> bool:
+def is_own(server: RouteContext, member: Object) -> bool:
     return bool(member["id"] == server.store.standing()["member"])
 
 
@@ -169,7 +169,7 @@ def invalid(message: str) -> StatusError:
     return StatusError(message, code=422, reason="Invalid")
 
 
-def host_address(server: ApiServer, given: str) -> str:
+def host_address(server: RouteContext, given: str) -> str:
     """The address in canonical form. It goes into a serving certificate, so it must not be a name, or the address of a
     Service or pod. Raises StatusError."""
     try:
@@ -187,7 +187,7 @@ def host_address(server: ApiServer, given: str) -> str:
     return str(address)
 
 
-def check_name(server: ApiServer, name: str, address: str) -> None:
+def check_name(server: RouteContext, name: str, address: str) -> None:
     """The name goes into a serving certificate too, so it must not stand for anything else. Raises StatusError."""
     if len(name) > 253 or not NODE_NAME.fullmatch(name):
         raise invalid(f"{name!r} is not a node name")
@@ -209,7 +209,7 @@ def refuse_unreachable(address: str) -> None:
         raise StatusError.bad_request(f"{address} cannot be reached from this server: {cause}") from None
 
 
-def requested_keys(server: ApiServer, name: str, address: str, asked: Object) -> dict[str, EllipticCurvePublicKey]:
+def requested_keys(server: RouteContext, name: str, address: str, asked: Object) -> dict[str, EllipticCurvePublicKey]:
     """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
     StatusError."""
     from knarr.kits.crypto.certificates import requested_key
@@ -230,7 +230,7 @@ def requested_keys(server: ApiServer, name: str, address: str, asked: Object) ->
 
 
 def signed(
-    server: ApiServer, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
+    server: RouteContext, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
 ) -> dict[str, str]:
     """A node's certificates for these keys. Raises StatusError."""
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -246,7 +246,7 @@ def signed(
     return {leaf.file: pem_of(sign(leaf, keys[leaf.file], authority, key)) for leaf in leaves}
 
 
-def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[str] = ()) -> None:
+def refuse_taken(server: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
     """With such a certificate, a node could impersonate an API server or another node. masters: names and addresses
     that are taken, besides those in this server's own certificate. Raises StatusError."""
     from cryptography import x509
@@ -265,7 +265,7 @@ def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[s
             raise Conflict(f"{address} is the address of node {other}")
 
 
-def pki_dir(server: ApiServer) -> Path:
+def pki_dir(server: RouteContext) -> Path:
     if server.pki_dir is None:
         raise StatusError.unavailable("this server has no certificate authority")
     return Path(server.pki_dir)
@@ -283,7 +283,7 @@ def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
     ]
 
 
-def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
+def claim(server: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
     """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
 
     may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
@@ -324,7 +324,7 @@ def renewed(lease: Object) -> bool:
     return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
 
 
-def record_address(server: ApiServer, name: str, address: str) -> None:
+def record_address(server: RouteContext, name: str, address: str) -> None:
     """Note a node's current address in its Lease, which frees the previous one for other hosts."""
     lease = ("coordination.k8s.io", "v1", "leases", "kube-node-lease", name)
     patch = {"metadata": {"annotations": {ADDRESS: address}}}
@@ -332,7 +332,7 @@ def record_address(server: ApiServer, name: str, address: str) -> None:
         server.local.request("patch", *lease, body=patch, content_type="application/merge-patch+json")
 
 
-def node_of(server: ApiServer, name: str) -> Object | None:
+def node_of(server: RouteContext, name: str) -> Object | None:
     return server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
 
 
@@ -340,7 +340,7 @@ def internal_addresses(node: Object) -> list[str]:
     return [each["address"] for each in node.get("status", {}).get("addresses", []) if each.get("type") == "InternalIP"]
 
 
-def masters(server: ApiServer) -> list[str]:
+def masters(server: RouteContext) -> list[str]:
     """The API address of each master."""
     return membership.api_addresses(server.store.members()[1]) or [f"{server.address}:{server.port}"]
 

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
-
-def providers(server: ApiServer, request: Request) -> Response:
+def providers(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/login"""
     found = [{"issuer": issuer, "keys": keys, "error": error} for issuer, keys, error in server.gateway.providers()]
     return answer(request, {"providers": found})

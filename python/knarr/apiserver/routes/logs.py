@@ -2,17 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Reads, Request, Route, StreamedResponse
 from knarr.errors import StatusError
 from knarr.logs.query import SEARCH_PATH, LogQuery
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
-
-def search(server: ApiServer, request: Request) -> StreamedResponse:
+def search(server: RouteContext, request: Request) -> StreamedResponse:
     """GET /knarr/v1/logs"""
     try:
         query = LogQuery.parse(request.query_pairs)

@@ -2,32 +2,28 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.routes.join import CONTROL_PLANE, internal_addresses
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
-
 READERS = {"system:masters", "system:nodes"}
 
 
-def listed(server: ApiServer, request: Request) -> Response:
+def listed(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/masters: the name and API address of each."""
     if READERS.isdisjoint(request.user.groups):
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot list the masters")
-    found = _with_nodes(server) if server.shares else {}  # etcd lists only the masters that run
+    found = _with_nodes(server) if is_on_etcd(server) else {}  # etcd lists only the masters that run
     for member in server.store.members()[1]:
         for address in api_addresses([member]):
             found[member["name"]] = address
     return answer(request, {"masters": [{"name": name, "address": found[name]} for name in sorted(found)]})
 
 
-def _with_nodes(server: ApiServer) -> dict[str, str]:
+def _with_nodes(server: RouteContext) -> dict[str, str]:
     """The masters that have a Node. Removing a host deletes that."""
     query = {"labelSelector": CONTROL_PLANE, "resourceVersion": "0"}
     nodes: list[Object] = server.local.request("list", "", "v1", "nodes", query=query)["items"]

@@ -9,23 +9,20 @@ import threading
 import time
 import uuid
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.apiserver import hosts, membership
+from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.routes.join import is_own
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import write_atomic
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
-
 MEMBERS, SNAPSHOTS = "/knarr/v1/members", "/knarr/v1/snapshots"
 ELECTION_SECONDS_MAX = 20.0
 
 
-def listed(server: ApiServer, request: Request) -> Response:
+def listed(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/members"""
     cluster, members = server.store.members()
     stats = server.store.stats()
@@ -34,7 +31,7 @@ def listed(server: ApiServer, request: Request) -> Response:
     return answer(request, found | figures | {"group": server.group, "quota": server.quota.describe()})
 
 
-def hear_of_group(server: ApiServer, request: Request) -> Response:
+def hear_of_group(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/group: a master of a later group tells this one to stop."""
     if "system:masters" not in request.user.groups or server.hear_of_group is None:
         raise StatusError.forbidden("", "", "", "only a master can announce its group")
@@ -46,12 +43,12 @@ def size_of(stats: Object) -> list[int]:
     return [each["live_bytes"] for each in stats.values() if isinstance(each, dict)]
 
 
-def check_removal(server: ApiServer, request: Request) -> Response:
+def check_removal(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/members/{name}/removal: fails if the member cannot be removed now."""
     return answer(request, removable(server, request.params["name"]))
 
 
-def removable(server: ApiServer, name: str) -> Object:
+def removable(server: RouteContext, name: str) -> Object:
     """The member with this name. Raises StatusError."""
     found = next((each for each in server.store.members()[1] if each["name"] == name), None)
     if found is None:
@@ -60,11 +57,11 @@ def removable(server: ApiServer, name: str) -> Object:
     return found
 
 
-def remove(server: ApiServer, request: Request) -> Response:
+def remove(server: RouteContext, request: Request) -> Response:
     """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
     name = request.params["name"]
     found = removable(server, name)
-    revokes = "leaving" not in request.query and not server.shares
+    revokes = "leaving" not in request.query and not is_on_etcd(server)
     has_others = any(each["voter"] and each["name"] != name for each in server.store.members()[1])
     if revokes and has_others and is_own(server, found):  # afterwards this server cannot write
         hosts.revoke(server.local, name, is_master=True)
@@ -79,7 +76,7 @@ def remove(server: ApiServer, request: Request) -> Response:
     return answer(request, found)
 
 
-def revoke(server: ApiServer, name: str) -> None:
+def revoke(server: RouteContext, name: str) -> None:
     """The removed member may have been the leader, so wait for the next one. Raises StatusError."""
     end = time.monotonic() + ELECTION_SECONDS_MAX
     while True:
@@ -92,7 +89,7 @@ def revoke(server: ApiServer, name: str) -> None:
         time.sleep(0.1)
 
 
-def save(server: ApiServer, request: Request) -> Response:
+def save(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/snapshots: starts writing one. When it is complete, its file has the name in the response; if it
     fails, there is a file with that name and `.failed`."""
     if server.store_dir is None:

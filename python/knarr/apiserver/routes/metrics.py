@@ -7,8 +7,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer, answer_list, wants_table
 from knarr.apiserver.running_pods import RunningPod, get_running, list_running
 from knarr.apiserver.usage import Figures, Use, Window, hollow, is_hollow
@@ -18,9 +19,6 @@ from knarr.kits import clock
 from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
-
 GROUP: Final = "metrics.k8s.io"
 VERSION: Final = f"{GROUP}/v1beta1"
 _BASE: Final = f"/apis/{VERSION}"
@@ -29,27 +27,27 @@ _RESOURCES: Final = ("cpu", "memory")
 _NODES_READ_SINGLY_MAX: Final = 1000
 
 
-def nodes(server: ApiServer, request: Request) -> Response:
+def nodes(server: RouteContext, request: Request) -> Response:
     """GET .../nodes"""
     listed = server.local.request("list", "", "v1", "nodes", query=_selection(request))["items"]
     return _list(request, "NodeMetricsList", _nodes(server, listed))
 
 
-def node(server: ApiServer, request: Request) -> Response:
+def node(server: RouteContext, request: Request) -> Response:
     """GET .../nodes/{name}"""
     name = request.params["name"]
     found = next(_nodes(server, [server.local.request("get", "", "v1", "nodes", name=name)]), None)
     return _one(request, "NodeMetrics", "nodes", name, found)
 
 
-def pods(server: ApiServer, request: Request) -> Response:
+def pods(server: RouteContext, request: Request) -> Response:
     """GET .../pods, for all namespaces or one"""
     namespace = request.params.get("namespace", "")
     listed = list(list_running(server.local, namespace, _selection(request)))
     return _list(request, "PodMetricsList", _pods(server, listed))
 
 
-def pod(server: ApiServer, request: Request) -> Response:
+def pod(server: RouteContext, request: Request) -> Response:
     """GET .../namespaces/{namespace}/pods/{name}"""
     namespace, name = request.params["namespace"], request.params["name"]
     found = next(_pods(server, get_running(server.local, namespace, name)), None)
@@ -60,7 +58,7 @@ def _selection(request: Request) -> dict[str, str]:
     return {key: request.query[key] for key in _SELECT if request.query.get(key)}
 
 
-def _nodes(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
+def _nodes(server: RouteContext, listed: list[Object]) -> Iterator[Object]:
     used = server.usage.of(each for each in listed if not is_hollow(each))
     spent: dict[str, list[Use]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
     if spent:
@@ -77,7 +75,7 @@ def _nodes(server: ApiServer, listed: list[Object]) -> Iterator[Object]:
             yield _shown(each["metadata"], used[name].window()) | {"usage": _usage(use)}
 
 
-def _pods(server: ApiServer, listed: list[RunningPod]) -> Iterator[Object]:
+def _pods(server: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
     where = {each["metadata"]["name"]: each for each in _named(server, {each.node for each in listed})}
     used = server.usage.of(each for each in where.values() if not is_hollow(each))
     for each in listed:
@@ -91,7 +89,7 @@ def _pods(server: ApiServer, listed: list[RunningPod]) -> Iterator[Object]:
             yield found
 
 
-def _named(server: ApiServer, names: set[str]) -> list[Object]:
+def _named(server: RouteContext, names: set[str]) -> list[Object]:
     """The Nodes with these names. The pods of one workload are on a small part of a large cluster."""
     few = len(names) <= _NODES_READ_SINGLY_MAX
     queries = [{"fieldSelector": f"metadata.name={name}"} for name in names] if few else [{}]

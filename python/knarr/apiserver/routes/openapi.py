@@ -14,6 +14,7 @@ import time
 from typing import TYPE_CHECKING
 
 from knarr.apiserver import discovery
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.http import Request, Response, Route
 from knarr.apiserver.openapi import documents as openapi
@@ -23,9 +24,7 @@ from knarr.errors import StatusError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from knarr.apiserver.server import ApiServer
-
-    Handler = Callable[[ApiServer, Request], Response]
+    Handler = Callable[[RouteContext, Request], Response]
 
 # One year: content that is identified by its hash never changes.
 IMMUTABLE_SECONDS = 365 * 24 * 3600
@@ -35,14 +34,14 @@ _made: dict[int, tuple[object, openapi.Documents]] = {}
 _making = threading.Lock()
 
 
-def documents(server: ApiServer) -> openapi.Documents:
+def documents(server: RouteContext) -> openapi.Documents:
     known = _made.get(id(server))
     remote = server.aggregator.snapshot.openapi
     state = server.generation, remote
     if known is None or known[0] != state:
         before = None if known is None else known[1]
         kinds = [kind for kind in server.kinds if (kind["group"], kind["version"]) not in remote]
-        schemas = functools.partial(schema_of, server)
+        schemas = functools.partial(schema_of, server.local)
         known = state, openapi.Documents(kinds, schema_of=schemas, before=before, remote=remote)
         _made[id(server)] = known
     return known[1]
@@ -56,14 +55,14 @@ def _answer(request: Request, body: bytes, content_type: str, headers: dict[str,
 
 
 def _alone(handler: Handler) -> Handler:
-    def handle(server: ApiServer, request: Request) -> Response:
+    def handle(server: RouteContext, request: Request) -> Response:
         with _making:
             return handler(server, request)
 
     return handle
 
 
-def v2(server: ApiServer, request: Request) -> Response:
+def v2(server: RouteContext, request: Request) -> Response:
     for accepted in request.headers.get("accept", "").split(","):
         media = accepted.split(";")[0].strip()
         if media == gnostic.MEDIA_TYPE:
@@ -74,11 +73,11 @@ def v2(server: ApiServer, request: Request) -> Response:
     return _answer(request, documents(server).v2, "application/json", {"cache-control": "no-cache, private"})
 
 
-def index(server: ApiServer, request: Request) -> Response:
+def index(server: RouteContext, request: Request) -> Response:
     return _answer(request, documents(server).index, "application/json", {"cache-control": "no-cache, private"})
 
 
-def _group_version(server: ApiServer, request: Request, path: str) -> Response:
+def _group_version(server: RouteContext, request: Request, path: str) -> Response:
     made = documents(server)
     body = made.v3(path)
     if body is None:
@@ -93,11 +92,11 @@ def _group_version(server: ApiServer, request: Request, path: str) -> Response:
     return _answer(request, body, "application/json", {"cache-control": "no-cache, private"})
 
 
-def core(server: ApiServer, request: Request) -> Response:
+def core(server: RouteContext, request: Request) -> Response:
     return _group_version(server, request, f"api/{request.params['version']}")
 
 
-def named(server: ApiServer, request: Request) -> Response:
+def named(server: RouteContext, request: Request) -> Response:
     return _group_version(server, request, f"apis/{request.params['group']}/{request.params['version']}")
 
 

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route
 from knarr.kits.prometheus import CONTENT_TYPE
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
-
-def scrape(server: ApiServer, request: Request) -> Response:
+def scrape(server: RouteContext, request: Request) -> Response:
     """GET /metrics"""
     server.publish()
     return Response(200, server.gateway.metrics().encode(), CONTENT_TYPE)

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
-
-def fingerprints(server: ApiServer, request: Request) -> Response:
+def fingerprints(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/security"""
     return answer(request, {"fingerprints": dict(server.security_fingerprints)}, protobuf=False)
 

@@ -17,7 +17,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
 
 if TYPE_CHECKING:
-    from knarr.apiserver import ApiServer
+    from knarr import _core
 
 RECORD_SECONDS = 1.0
 ASK_SECONDS = 5.0
@@ -28,8 +28,11 @@ log = logging.getLogger(__name__)
 class GroupWatch:
     """Create it before the server listens. It sets `stop` when the server has to end. Raises OSError."""
 
-    def __init__(self, config: Config, server: ApiServer, stop: threading.Event) -> None:
-        self._config, self._server, self._stop = config, server, stop
+    def __init__(self, config: Config, store: _core.Store, gateway: _core.Gateway, stop: threading.Event) -> None:
+        self._config = config
+        self._store = store
+        self._gateway = gateway
+        self._stop = stop
         self._lock = threading.Lock()
         self._refusal: Refusal | None = None
         self._threads = [
@@ -38,16 +41,18 @@ class GroupWatch:
                 target=self._repeat, args=(self._ask_masters, ASK_SECONDS), name="knarr-masters", daemon=True
             ),
         ]
-        known, cluster = group_record.read(config), server.store.members()[0]
+        known, cluster = group_record.read(config), store.members()[0]
         record = known if known is not None and known.group.id == cluster else Record(Group(cluster))
-        member = server.store.standing()["member"]
+        member = store.standing()["member"]
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: Record | None = None
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
         (config.paths.store / store_guard.RESCUED).unlink(missing_ok=True)
         self._announce()
         self._record_progress()
-        server.hear_of_group = self._hear_of
+
+    def group(self) -> dict[str, Any]:
+        return dataclasses.asdict(self._record.group)
 
     def start(self) -> None:
         for thread in self._threads:
@@ -73,8 +78,7 @@ class GroupWatch:
 
     def _announce(self) -> None:
         group = self._record.group
-        self._server.gateway.set_group(f"{group.id}/{group.recoveries}/{group.founded}/{self._record.member}")
-        self._server.group = dataclasses.asdict(group)
+        self._gateway.set_group(f"{group.id}/{group.recoveries}/{group.founded}/{self._record.member}")
         if not self._config.store:
             group_record.write_label(self._config.paths.store, group)
 
@@ -94,11 +98,11 @@ class GroupWatch:
     def _refuse(self, refusal: Refusal) -> None:
         log.error("stopping", extra={"reason": refusal.message})
         self._refusal = self._refusal or refusal
-        self._server.gateway.set_ready("group", False)
+        self._gateway.set_ready("group", False)
         self._stop.set()
 
     def _record_progress(self) -> None:
-        standing, members = self._server.store.standing(), self._server.store.members()[1]
+        standing, members = self._store.standing(), self._store.members()[1]
         listed = {each["name"]: masters.api_address(each["address"]) for each in members if each["address"]}
         if self._config.store:  # etcd lists only the masters that run
             self._update(masters=self._record.masters | listed)
@@ -109,7 +113,7 @@ class GroupWatch:
         self._update(applied=applied, masters=listed if is_current else self._record.masters)
 
     def _keep_record(self) -> None:
-        standing = self._server.store.standing()
+        standing = self._store.standing()
         if standing["removed"]:
             self._update(removed=True)
             self._refuse(store_guard.removed())
@@ -138,7 +142,7 @@ class GroupWatch:
             if files.can_follow(self._files) and self._lock_inode() in (self._store_inode, None):
                 self._files = files
                 return
-        self._server.gateway.set_ready("group", False)
+        self._gateway.set_ready("group", False)
         if not peers.fellow_masters(config):
             self._rescue()
         message = f"files in {config.paths.store} were deleted or replaced while in use"
@@ -148,11 +152,11 @@ class GroupWatch:
         """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
         copy = self._config.paths.run / "rescued"
         try:
-            self._server.gateway.stop()
+            self._gateway.stop()
             self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
             # An `rm -r` that is still at work cannot remove a directory that has a new file.
             group_record.write_label(self._config.paths.store, self._record.group)
-            self._server.store.save(copy)
+            self._store.save(copy)
             (self._config.paths.store / store_guard.RESCUED).touch()
         except OSError as error:
             log.error("the store could not be saved from memory", extra={"error": str(error)})
@@ -171,7 +175,7 @@ class GroupWatch:
             elif peer.address in fellows:
                 self._meet(peer.group)
 
-    def _hear_of(self, named: Any) -> None:
+    def on_peer_group(self, named: Any) -> None:
         if (group := group_record.group_in(named)) is None:
             raise StatusError.bad_request("group must have id, recoveries and founded")
         self._meet(group)
@@ -192,6 +196,6 @@ class GroupWatch:
         from knarr.cluster.api.admin_client import call_at
 
         try:
-            call_at(self._config, address, "POST", GROUP, {"group": self._server.group})
+            call_at(self._config, address, "POST", GROUP, {"group": self.group()})
         except (ApiError, Refusal) as error:
             log.warning("a master of an earlier group still runs", extra={"master": address, "error": str(error)})

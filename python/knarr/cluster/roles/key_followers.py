@@ -24,7 +24,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.errors import NotFound
 
 if TYPE_CHECKING:
-    from knarr.apiserver import ApiServer, Options
+    from knarr.apiserver.local import Local
 
 POLL_SECONDS = 1.0
 STOP_SECONDS_MAX = 1.0  # for a write of the server's thread; the server's stop ends a longer one
@@ -56,7 +56,7 @@ def take(config: Config, document: str) -> None:
         try:
             keyring.adopt(config.paths.pki, document, config.master)
         except ValueError as error:
-            log.warning("ignoring the Secret %s/%s: %s", NAMESPACE, SECRET, error)
+            log.warning("ignoring the Secret", extra={"secret": f"{NAMESPACE}/{SECRET}", "error": str(error)})
         except keyring.Missed as error:
             raise MissedRotation(str(error), JOIN_AS_MASTER) from None
         host_certificates.ensure(config)
@@ -77,8 +77,10 @@ class MissedRotation(Refusal):
 class ServerFollower:
     """The server's part. It has a thread of its own, because the server's other tasks may wait for a leader."""
 
-    def __init__(self, config: Config, server: ApiServer, options: Options) -> None:
-        self._config, self._server, self._options = config, server, options
+    def __init__(self, config: Config, local: Local, reload_certificates: Callable[[], None]) -> None:
+        self._config = config
+        self._local = local
+        self._reload_certificates = reload_certificates
         self._seen = rotation_state.own_document(config.paths.pki)
         self._is_due = bool(self._seen) and rotation_state.parsed(self._seen).serial != loaded(config, "server")
         self._failure = ""
@@ -127,7 +129,7 @@ class ServerFollower:
         try:
             # any revision will do, so that the read never waits for a majority of the masters
             query = {"resourceVersion": "0"}
-            secret = self._server.local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
+            secret = self._local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
         except NotFound:
             return ""
         return rotation_state.document_in(secret)
@@ -136,7 +138,7 @@ class ServerFollower:
         document = self._document()
         if document and document != self._seen and not _is_earlier(document, self._seen):
             take(self._config, document)
-            self._server.reload_certificates(self._options)
+            self._reload_certificates()
             self._seen, self._is_due = document, True
 
     def _follow(self) -> None:
@@ -152,4 +154,4 @@ class ServerFollower:
         from knarr.cluster.pki.keyring import without_retired
 
         ca, front_proxy = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
-        publish_client_ca(self._server.local, ca, front_proxy, lambda bundle: without_retired(bundle, state))
+        publish_client_ca(self._local, ca, front_proxy, lambda bundle: without_retired(bundle, state))

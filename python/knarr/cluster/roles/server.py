@@ -10,6 +10,7 @@ import time
 from typing import Any
 
 from knarr.apiserver import ApiServer, Options
+from knarr.apiserver.options import HostHooks
 from knarr.apiserver.quota import MasterQuota
 from knarr.apiserver.routes.join import requires_raft_ca
 from knarr.cluster import store_guard
@@ -51,43 +52,24 @@ def run(config: Config) -> None:
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda _number, _frame: stop.set())
-    options = Options(
-        store_dir=str(paths.store),
-        pki_dir=str(paths.pki),
-        address=config.node_ip,
-        port=config.port,
-        service_cidr=config.service_cidr,
-        node_ports=config.node_ports,
-        settings=config.shared(),
-        pod_ranges=(config.cluster_cidr, config.node_prefix),
-        scheduler_config=config.scheduler_config,
-        member=None if config.store else member(config),
-        etcd=store_settings.connection(config) if config.store else None,
-        shares=store_settings.told(config),
-        logs=log_config.log_settings(config),
-        audit=audit.options(config),
-        security=security.shared(config),
-        security_fingerprints=security.fingerprints(security.shared(config)),
-        encryption_file=config.encryption_provider_config,
-        encrypt_new=not config.join,
-        login=authentication.for_server(config, security.contents(config)),
-        admission=admission.for_server(config, security.contents(config)),
-        checkpoint=store_guard.checkpoint(config),
-        quota=MasterQuota(store_quota.own_bytes(config), config.node_name, bool(config.store_quota)),
+    # The server calls the hooks only while it listens, and `watch` exists by then.
+    hooks = HostHooks(
+        metrics=lambda: master_metrics(config),
+        is_rotating_keys=lambda: rotation_state.is_switching(paths.pki),
+        group=lambda: watch.group(),
+        on_peer_group=lambda group: watch.on_peer_group(group),
     )
+    options = server_options(config, hooks)
     try:
         server = ApiServer.open(options)
     except OpenError as error:
         is_unusable = getattr(error.__cause__, "unusable", False)
         raise Refusal(str(error), store_guard.cure(config) if is_unusable else error.hint) from None
-    server.host_metrics = lambda: master_metrics(config)
-    if server.encryption is not None:
-        server.encryption.shared_keys_may_differ = lambda: rotation_state.is_switching(paths.pki)
     if config.store:
         write_private(config.paths.external, b"")
-    keys = key_followers.ServerFollower(config, server, options)
+    keys = key_followers.ServerFollower(config, server.local, lambda: server.reload_certificates(options))
     backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
-    watch = GroupWatch(config, server, stop)
+    watch: GroupWatch = GroupWatch(config, server.store, server.gateway, stop)
     try:
         watch.start()
         keys.catch_up()
@@ -118,6 +100,34 @@ def run(config: Config) -> None:
         keys.join()
         server.stop()
         watch.finish()
+
+
+def server_options(config: Config, hooks: HostHooks) -> Options:
+    return Options(
+        store_dir=str(config.paths.store),
+        pki_dir=str(config.paths.pki),
+        address=config.node_ip,
+        port=config.port,
+        service_cidr=config.service_cidr,
+        node_ports=config.node_ports,
+        settings=config.shared(),
+        pod_ranges=(config.cluster_cidr, config.node_prefix),
+        scheduler_config=config.scheduler_config,
+        member=None if config.store else member(config),
+        etcd=store_settings.connection(config) if config.store else None,
+        shares=store_settings.told(config),
+        logs=log_config.log_settings(config),
+        audit=audit.options(config),
+        security=security.shared(config),
+        security_fingerprints=security.fingerprints(security.shared(config)),
+        encryption_file=config.encryption_provider_config,
+        encrypt_new=not config.join,
+        login=authentication.for_server(config, security.contents(config)),
+        admission=admission.for_server(config, security.contents(config)),
+        checkpoint=store_guard.checkpoint(config),
+        quota=MasterQuota(store_quota.own_bytes(config), config.node_name, bool(config.store_quota)),
+        host=hooks,
+    )
 
 
 def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> None:

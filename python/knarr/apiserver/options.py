@@ -1,0 +1,64 @@
+"""The arguments with which a server is opened and started."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+from typing import Any
+
+from knarr._released import earlier_order
+from knarr.apiserver.audit import AuditOptions
+from knarr.apiserver.quota import MasterQuota
+from knarr.kits import log_format
+from knarr.kits.objects import Object
+from knarr.logs.settings import LogSettings
+
+NODE_PORTS = (30000, 32767)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostHooks:
+    """The server's calls to the program that runs it. The defaults suit a server that runs alone."""
+
+    metrics: Callable[[], str] = str  # Returns more text for /metrics.
+    is_rotating_keys: Callable[[], bool] = bool  # Whether other masters may have another CA key or token key.
+    group: Callable[[], Object] | None = None  # Returns this master's group: id, recoveries, founded.
+    on_peer_group: Callable[[Any], None] | None = None  # Gets the group that another master announces.
+    set_log_level: Callable[[str], None] = log_format.set_level
+
+
+@earlier_order(5, "fsync", when=lambda value: isinstance(value, int))
+@dataclass(frozen=True, slots=True)
+class Options:
+    """The settings of one server.
+
+    `pki_dir` contains the ca, apiserver, kubelet-client and sa files (.crt, .key). Aggregated APIs also need
+    front-proxy-ca.crt and the front-proxy-client files.
+    """
+
+    store_dir: str  # With etcd, it is used only for snapshots.
+    pki_dir: str
+    address: str
+    port: int
+    service_cidr: str
+    pod_ranges: tuple[str, int] | None = None  # The pod network and a node's prefix length. None assigns no ranges.
+    fsync: bool = True
+    settings: Mapping[str, Any] = field(default_factory=dict)  # Joining hosts inherit these.
+    member: Mapping[str, Any] | None = None  # The Raft membership, for `_core.Store.open`.
+    scheduler_config: str | None = None  # The path of a KubeSchedulerConfiguration.
+    etcd: Mapping[str, Any] | None = None  # The external store, for `_core.Store.connect`.
+    shares: Mapping[str, Any] = field(default_factory=dict)  # The etcd settings that joining masters inherit.
+    node_ports: tuple[int, int] = NODE_PORTS  # The first and the last NodePort.
+    logs: LogSettings = field(default_factory=LogSettings)
+    security: Mapping[str, Any] = field(default_factory=dict, repr=False)  # Joining masters inherit these.
+    security_fingerprints: Mapping[str, str] = field(default_factory=dict)  # Masters compare `security` by these.
+    encryption_file: str | None = None  # The keys of encrypted Secrets, if they are not in `pki_dir`.
+    encrypt_new: bool = False  # Whether an empty store starts with encryption.
+    audit: AuditOptions | None = None
+    login: tuple[bytes, Sequence[str]] | None = None  # The arguments of `_core.Gateway.set_authentication`.
+    admission: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # The settings of plugins, by name.
+    checkpoint: tuple[int, int, int] | None = None  # The least that the store must hold, for `_core.Store.open`.
+    quota: MasterQuota | None = None  # The store quota that this master allows.
+    _: KW_ONLY
+    host: HostHooks = field(default_factory=HostHooks)
+    controllers_in_process: bool = False

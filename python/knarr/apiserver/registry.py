@@ -1,0 +1,76 @@
+"""The served kinds, with the machinery and the gateway that serve them. The server's background tasks build on this."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from knarr import _core
+from knarr.apiserver.local import Local
+from knarr.declare import Kind
+from knarr.kits.objects import Object
+from knarr.kits.package_files import package_file
+
+# The server's own user and groups, like those of kube-apiserver's loopback client.
+LOOPBACK_USER = ("system:apiserver", ["system:masters", "system:authenticated"])
+
+
+class Registry:
+    """`ApiServer` documents the arguments and methods. `ranges` has the addresses and ports that kinds allocate."""
+
+    def __init__(
+        self,
+        store: _core.Store,
+        kinds: Iterable[Kind],
+        authn: Mapping[str, Any],
+        admission: Sequence[Any],
+        ranges: Object,
+    ) -> None:
+        self._admission = admission
+        self._ranges = ranges
+        self.generation = 0  # Grows with each change of the kinds.
+        self.kinds: list[Object] = []
+        self.plurals: dict[tuple[str, str], str] = {}
+        self.machinery = _core.Machinery(store, package_file("api/_tables/types.json.zz").read_bytes())
+        self.add_kinds(*kinds)
+        self.gateway = _core.Gateway(self.machinery, **authn)
+        self.local = Local(self.machinery.handle, self.plurals, *LOOPBACK_USER)
+
+    def add_kinds(self, *kinds: Kind) -> None:
+        documents = [kind.encode(self._admission, self._ranges) for kind in kinds]
+        hooks = [dict(kind.hooks or {}) for kind in kinds]
+        self.machinery.add_kinds(list(zip(documents, hooks, strict=True)))
+        kinds = tuple(kind for kind in kinds if kind.custom is None or kind.custom.served)
+        added = {(kind.group, kind.version, kind.plural) for kind in kinds}
+        others = [each for each in self.kinds if (each["group"], each["version"], each["plural"]) not in added]
+        self.kinds = [
+            *others,
+            *(one for one in map(_summarize, documents) if one.get("custom", {}).get("served", True)),
+        ]
+        self.plurals.update({(kind.group, kind.kind): kind.plural for kind in kinds})
+        self.generation += 1
+
+    def restrict_kind(self, group: str, plural: str, verbs: Iterable[str]) -> None:
+        self.kinds = [
+            each | {"verbs": list(verbs)} if (each["group"], each["plural"]) == (group, plural) else each
+            for each in self.kinds
+        ]
+        self.generation += 1
+
+    def remove_kind(self, group: str, version: str, plural: str) -> None:
+        self.machinery.remove_kind(group, version, plural)
+        gone = (group, version, plural)
+        self.kinds = [each for each in self.kinds if (each["group"], each["version"], each["plural"]) != gone]
+        self.plurals.clear()
+        self.plurals.update({(each["group"], each["kind"]): each["plural"] for each in self.kinds})
+        self.generation += 1
+
+
+def _summarize(document: bytes) -> Object:
+    """What discovery and OpenAPI need of a kind's document. The schemas of custom kinds are large, and are read again
+    when they are needed."""
+    known: Object = json.loads(document)
+    if "custom" in known:
+        known["custom"] = {key: value for key, value in known["custom"].items() if key != "schema"}
+    return known
