@@ -17,7 +17,7 @@ from knarr.cluster.backup import backup_locations, backup_s3, backup_state, back
 from knarr.cluster.config import Config, load, settle, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import parse
-from knarr.cluster.settings.declarations import flag_of
+from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.status import backup_status
 
 from tests.support import doc_examples as manual

@@ -9,7 +9,7 @@ import click
 
 from knarr.cluster.config import Config, checked_path, default_data_dir, settle
 from knarr.cluster.settings import config_file, declarations, startup
-from knarr.cluster.settings.declarations import Setting
+from knarr.cluster.settings.setting import Setting, split_items
 from knarr.cluster.supervision import notify
 
 Function = Callable[..., Any]
@@ -44,7 +44,7 @@ def option_of(setting: Setting) -> Function:
     """The flag of a setting. If it is not used, its value is None, or () for a list."""
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
-        items = tuple(item for each in given for item in declarations.split_items(each))
+        items = tuple(item for each in given for item in split_items(each))
         # an empty name is an unset variable, which validation must see
         return given if setting.key == "tls-san" and "" in given else items
 

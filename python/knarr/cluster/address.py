@@ -68,3 +68,8 @@ def is_local(address: str) -> bool:
     except OSError as cause:
         return cause.errno != errno.EADDRNOTAVAIL
     return True
+
+
+def bracketed(address: str) -> str:
+    """An address in the form that URLs use."""
+    return f"[{address}]" if ":" in address else address

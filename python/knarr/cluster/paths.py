@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from knarr.kits.system.paths import make_directory, write_atomic
+
 
 @dataclass(frozen=True, slots=True)
 class Paths:
@@ -113,3 +115,9 @@ class Paths:
     def node_netns(self) -> Path:
         """The network namespace of the node."""
         return self.run / "netns"
+
+
+def write_private(path: Path, data: bytes) -> None:
+    """Write a file with mode 0600 atomically: readers see either the old content or the new one."""
+    make_directory(path.parent, 0o700)
+    write_atomic(path, data, 0o600)

@@ -134,7 +134,7 @@ def test_enabling_is_rejected_while_masters_may_have_different_keys(tmp_path: Pa
     member = Member(tmp_path).open()
     try:
         fill(member)
-        member.manager.shared_keys_may_differ = lambda: True
+        member.manager._is_rotating_keys = lambda: True
         with pytest.raises(Conflict, match="keys are being replaced"):
             member.manager.enable()
         assert not member.manager.status()["enabled"] and not member.file.path.exists()

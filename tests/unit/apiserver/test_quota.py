@@ -34,8 +34,7 @@ class Store:
         self.request: Callable[..., Any] = local.request
 
     def set_quota(self, size: int) -> None:
-        self.server.quota.own = MasterQuota(size, "m1")
-        self.server.quota.reconcile()
+        self.server.quota.reconcile(MasterQuota(size, "m1"))
 
     def size(self, key: str = "used_bytes") -> int:
         return int(self.server.quota.describe()[key])

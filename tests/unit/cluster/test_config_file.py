@@ -13,7 +13,7 @@ import pytest
 from knarr.agent.node.pressure import THRESHOLDS
 from knarr.cluster import address, lifecycle
 from knarr.cluster.api import masters
-from knarr.cluster.config import Config, load, resolved, settle
+from knarr.cluster.config import Config, is_primary, load, resolved, settle
 from knarr.cluster.hosts import join_request
 from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
@@ -245,7 +245,7 @@ def test_a_named_file_is_read_again_and_its_loss_is_survived(machine: Machine, t
 
 
 def test_other_commands_find_the_data_directory_despite_other_mistakes(machine: Machine) -> None:
-    assert machine.start("data-dir: data\nmax-pods: 10").primary
+    assert is_primary(machine.start("data-dir: data\nmax-pods: 10"))
     machine.file.write_text("data-dir: data\nmax-pods: many\nnonsense: 1")
     assert load(None).max_pods == 10
     machine.file.write_text("datadir: data")

@@ -8,7 +8,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
-from knarr.cluster.settings.declarations import flag_of
+from knarr.cluster.settings.setting import flag_of
 
 
 @click.command()

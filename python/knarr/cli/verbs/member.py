@@ -10,7 +10,7 @@ from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
-from knarr.cluster.settings.validation import parsed_address
+from knarr.cluster.settings.parsing import parse_address
 
 
 @click.group()
@@ -48,7 +48,7 @@ def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
     for name, equals, address in (each.partition("=") for each in moves):
         if not equals or name in moved:
             raise click.UsageError(f"Name each master once, as NAME=ADDRESS: {name!r}.")
-        moved[name] = str(parsed_address(name, address))
+        moved[name] = str(parse_address(name, address))
     membership.move(load(data_dir), moved, lifecycle.say_on_stderr)
 
 

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.settings import backup_settings
+from knarr.cluster.settings.parsing import parse_schedule
 
 FIRST_SECONDS: Final = 600
 """No backup is made this soon after a start, when the cluster is busy."""
@@ -70,7 +70,7 @@ def newest(config: Config) -> str | None:
 
 def scheduled(config: Config, state: State, started: float, now: float) -> float:
     """When the next good backup should be made. One that was missed is made up. started: of the server."""
-    schedule = backup_settings.schedule(config)
+    schedule = parse_schedule(config.snapshot_schedule_cron)
 
     def after(instant: float) -> float:
         return schedule.after(int(instant)) or float(1 << 40)

@@ -21,6 +21,7 @@ from knarr.cluster.backup import backup_state
 from knarr.cluster.backup.backup_state import State
 from knarr.cluster.config import Config
 from knarr.cluster.settings import backup_settings
+from knarr.cluster.settings.parsing import parse_schedule
 from knarr.cluster.supervision import notify
 from knarr.cluster.supervision.supervisor import command
 from knarr.kits import prometheus
@@ -62,7 +63,7 @@ class BackupTimer:
             if wait > 0:
                 self.stopping.wait(min(wait, POLL_SECONDS))
             elif failing := not self._back_up():
-                following = backup_settings.schedule(self.config).after(int(time.time())) or float("inf")
+                following = parse_schedule(self.config.snapshot_schedule_cron).after(int(time.time())) or float("inf")
                 retry = time.monotonic() + min(backup_state.RETRY_SECONDS, following - time.time())
 
     def _back_up(self) -> bool:

@@ -27,7 +27,8 @@ from knarr.cluster.config import DEFAULTS, Config, write_private
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings
-from knarr.cluster.settings.declarations import SHARED, describe
+from knarr.cluster.settings.declarations import SHARED
+from knarr.cluster.settings.setting import describe
 from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto.pem import blocks
 from knarr.kits.deadline import Deadline

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
 from knarr.cluster.api import masters
-from knarr.cluster.config import Config
+from knarr.cluster.config import Config, is_primary
 from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import node_key_follower
@@ -55,7 +55,7 @@ def for_cluster(config: Config) -> None:
         renewal_failures=paths.renewal_failures,
         labels=registration.labels(config.labels),
         taints=registration.taints(config.initial_taints),
-        host_paths=config.real and config.primary,
+        host_paths=config.real and is_primary(config),
         max_pods=config.max_pods,
         pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
         system_reserved=node_settings.reserved(config.system_reserved),

@@ -6,14 +6,12 @@ import json
 import os
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.declarations import Config
 from knarr.files import kube_file
 from knarr.files.kube_file import KubeFile, OneOf, Required, Steps
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
 
 POD_SECURITY: Final = "PodSecurity"
 # These always run, but not as declared plugins.

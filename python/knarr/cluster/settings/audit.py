@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security
-from knarr.cluster.settings.declarations import HOST, flag_of
+from knarr.cluster.settings.declarations import DEFAULTS, HOST, Config
+from knarr.cluster.settings.setting import flag_of
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit import AuditOptions
-    from knarr.cluster.config import Config
-
-_LIMITS: Final = {"audit_log_maxsize": 1 << 20, "audit_log_maxbackup": 1 << 20, "audit_log_maxage": 36_500}
-_DEFAULT_MEGABYTES: Final = 100  # also for 0, as in kube-apiserver
 
 
 def check(config: Config) -> None:
-    """Raises Refusal for flags that would have no effect, and for numbers that are out of range."""
+    """Raises Refusal for flags that would have no effect."""
     backends = [name for name in ("audit_log_path", "audit_webhook_config_file") if getattr(config, name)]
     if backends and not config.audit_policy_file:
         raise Refusal(f"{flag_of(backends[0])} needs --audit-policy-file", "name a Policy that says what to record")
@@ -28,9 +25,6 @@ def check(config: Config) -> None:
         raise Refusal("--audit-policy-file is set, but its events would go nowhere", hint)
     if Path(config.audit_log_path or "").name == "-":
         raise Refusal("--audit-log-path cannot be standard output", "name a file")
-    for name, limit in _LIMITS.items():
-        if not 0 <= getattr(config, name) <= limit:
-            raise Refusal(f"{flag_of(name)} {getattr(config, name)} is out of range", f"use 0 to {limit}")
 
 
 def check_log_path(config: Config, before: Config | None) -> None:
@@ -68,6 +62,8 @@ def options(config: Config) -> AuditOptions | None:
         return None
     files, log = security.contents(config), None
     if config.audit_log_path:
-        size = (config.audit_log_maxsize or _DEFAULT_MEGABYTES) << 20
+        size = (
+            config.audit_log_maxsize or DEFAULTS["audit_log_maxsize"]
+        ) << 20  # As in kube-apiserver, 0 is the default.
         log = LogFile(Path(config.audit_log_path), size, config.audit_log_maxbackup, config.audit_log_maxage)
     return AuditOptions(files["audit_policy_file"], log, files.get("audit_webhook_config_file", ""))

@@ -8,18 +8,15 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from urllib.parse import urlsplit
 
 from knarr import _core
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import SECURITY
+from knarr.cluster.settings.declarations import SECURITY, Config
 from knarr.files import kube_file
 from knarr.files.kube_file import OneOf, Required, Steps, Unsupported
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
 
 Problems = Iterator[tuple[Steps, str]]
 

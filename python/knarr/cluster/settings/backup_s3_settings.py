@@ -11,14 +11,12 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.declarations import S3, Config
 
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
-
-FIELDS: Final = ("snapshot_s3_endpoint", "snapshot_s3_region", "snapshot_s3_credentials", "snapshot_s3_ca")
+FIELDS: Final = tuple(each.field for each in S3)
 REQUIREMENT: Final = "obstore>=0.12,<0.13"  # that of the extra `s3` in pyproject.toml
 DEFAULT_REGION: Final = "us-east-1"
 KEY_NAMES: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")

@@ -4,53 +4,26 @@ from __future__ import annotations
 
 import os
 import shutil
-import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.kits.crypto import age_keys
+from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.parsing import NEVER
 
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
-    from knarr.controllers._cronjob.schedule import Schedule
-
-DEFAULT_SCHEDULE: Final = "0 */12 * * *"
-NEVER: Final = "none"
 STORE_RESERVE_BYTES: Final = 64 << 20
 """What a backup leaves free on the store's disk. A store that cannot write stops."""
 
 
 def check(config: Config) -> None:
     """Raises Refusal for invalid flags."""
-    for field in ("snapshot_dir", "snapshot_schedule_cron", "snapshot_retention", *backup_s3_settings.FIELDS):
-        if not config.master and getattr(config, field) != config.__dataclass_fields__[field].default:
-            raise Refusal(f"--{field.replace('_', '-')} is for masters", "leave it out")
-    if config.snapshot_retention < 1:
-        hint = f"use 1 or more; to make no backups, set --snapshot-schedule-cron {NEVER}"
-        raise Refusal(f"--snapshot-retention {config.snapshot_retention} would keep no backup", hint)
-    if config.snapshot_schedule_cron not in (DEFAULT_SCHEDULE, NEVER):
-        hint = f"use one such as '{DEFAULT_SCHEDULE}' or '@every 6h', or {NEVER}"
-        try:
-            problem = "" if schedule(config).after(int(time.time())) else "that time never comes"
-        except ValueError as cause:
-            problem = str(cause)
-        if problem:
-            raise Refusal(f"--snapshot-schedule-cron {config.snapshot_schedule_cron!r} is invalid: {problem}", hint)
     bucket_prefix(config)
     backup_s3_settings.check_server(config.snapshot_s3_endpoint, config.snapshot_s3_region)
     paths = config.paths
     if any(map(directory(config).is_relative_to, (paths.store, paths.pki, paths.run, paths.agent, paths.logs))):
         raise Refusal(f"--snapshot-dir {config.snapshot_dir} is a directory that knarr uses", "name another one")
-    for recipient in config.snapshot_recipients:
-        try:
-            age_keys.parse_recipient(recipient)
-        except ValueError:
-            shown = f"{recipient!r} is not a public key of age"
-            shown = "has a private key" if "AGE-SECRET" in recipient.upper() else shown
-            raise Refusal(f"--snapshot-recipients {shown}", "use the age1... of `knarr snapshot keygen`") from None
 
 
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
@@ -64,15 +37,6 @@ def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
 
 def is_scheduled(config: Config) -> bool:
     return config.master and config.snapshot_schedule_cron != NEVER
-
-
-def schedule(config: Config) -> Schedule:
-    """In the host's time zone. Raises ValueError."""
-    from knarr.controllers._cronjob.schedule import Schedule
-
-    if "TZ=" in config.snapshot_schedule_cron:
-        raise ValueError("the time zone is always the host's")
-    return Schedule(config.snapshot_schedule_cron, None)
 
 
 def directory(config: Config) -> Path:

@@ -18,7 +18,7 @@ from typing import Any
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import declarations, log_config
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.declarations import Setting
+from knarr.cluster.settings.setting import OFF, Setting, split_items
 from knarr.codec import YamlNode
 from knarr.files.own_files import YAML_TAG, FileError, is_null, syntax_trees
 from knarr.logs.settings import OPTIONS, LogEndpoint
@@ -183,7 +183,7 @@ def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
         if text.lower() not in BOOLEANS:
             raise Refusal(f"{key} must be true or false, not {text!r}", "use one of the two")
         return BOOLEANS[text.lower()]
-    if text == declarations.OFF and setting in declarations.SECURITY:
+    if text == OFF and setting in declarations.SECURITY:
         return text
     is_path = setting.type == "path" or (setting.type == "location" and not is_url(text))
     return os.path.normpath(os.path.join(directory, os.path.expanduser(text))) if is_path else text
@@ -214,7 +214,7 @@ def items_of(setting: Setting, node: YamlNode) -> list[str]:
     what = f"an item of {setting.key}"
     if node.kind != "mapping":
         nodes = node.items if node.kind == "sequence" else [node]
-        return [item for each in nodes if not is_null(each) for item in declarations.split_items(scalar(what, each))]
+        return [item for each in nodes if not is_null(each) for item in split_items(scalar(what, each))]
     if not setting.separator:
         raise Refusal(f"{setting.key} must be a list, not a mapping", f"write each item as `- {setting.metavar}`")
     items = {}

@@ -1,41 +1,23 @@
-"""The settings that users give. Each one is a flag, a key of the configuration file, and a field of `Config`."""
+"""Declares each setting of a host: its flag, help, default and check. validation.py checks their combinations."""
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple
+import dataclasses
+import ipaddress
+import json
+from dataclasses import KW_ONLY, dataclass, field
+from pathlib import Path
+from typing import Any
 
-RUNTIMES = ("cri", "docker", "hollow")
-POD_ROUTINGS = ("auto", "vxlan")
-OFF = "none"
+from knarr.cluster.address import bracketed
+from knarr.cluster.paths import Paths, write_private
+from knarr.cluster.settings import node_settings, parsing, registration
+from knarr.cluster.settings.setting import Setting, flag_of, setting, settings_of
 
-
-class Setting(NamedTuple):
-    """key: the flag without its dashes. separator: what joins name and value in the items of a list; the file may then
-    have a mapping instead. A location is a path or a URL."""
-
-    key: str
-    type: Literal["text", "path", "location", "number", "switch", "list", "endpoint", "endpoints"]
-    metavar: str | None
-    help: str
-    choices: tuple[str, ...] = ()
-    separator: str = ""
-
-    @property
-    def field(self) -> str:
-        return self.key.replace("-", "_")
-
-
-def flag_of(field: str) -> str:
-    return f"--{field.replace('_', '-')}"
-
-
-def describe(value: object) -> str:
-    """A setting's value, for a message."""
-    return (" and ".join(value) if isinstance(value, list | tuple) else str(value)) or "none"
-
+FORMAT = 1  # Raise it when an older release could not work with the data directory.
+NODE_PREFIX = 24
 
 DATA_DIR = Setting("data-dir", "path", "DIR", "The directory of the cluster's files.")
-
 JOIN = (
     Setting("server", "text", "URL", "The URL of a master: https://ADDRESS:PORT."),
     Setting("token", "text", "TOKEN", "A token from `knarr token create`."),
@@ -43,175 +25,425 @@ JOIN = (
     Setting("master", "switch", None, "Join as a master. Needs a token for masters."),
 )
 
-STORE_ACCESS = (
-    Setting("store-ca", "path", "FILE", "The CA of etcd's certificates."),
-    Setting("store-cert", "path", "FILE", "The client certificate for etcd."),
-    Setting("store-key", "path", "FILE", "The key of that certificate."),
-    Setting("store-prefix", "text", "PREFIX", "What all keys in etcd begin with.  [default: /knarr]"),
-)
 
-SECURITY = (
-    Setting("authentication-config", "path", "FILE", "An AuthenticationConfiguration: the OIDC providers of users."),
-    Setting("oidc-issuer-url", "text", "URL", "Accept the ID tokens of this OIDC provider."),
-    Setting("oidc-client-id", "text", "ID", "The audience that these tokens must have."),
-    Setting("oidc-ca-file", "path", "FILE", "The CA of the provider's certificate.  [default: the host's CAs]"),
-    Setting("oidc-username-claim", "text", "CLAIM", "The claim with the user's name.  [default: sub]"),
-    Setting("oidc-username-prefix", "text", "PREFIX", "Its prefix; - for none.  [default: ISSUER#, or none for email]"),
-    Setting("oidc-groups-claim", "text", "CLAIM", "The claim with the user's groups."),
-    Setting("oidc-groups-prefix", "text", "PREFIX", "Their prefix."),
-    Setting("oidc-required-claim", "list", "CLAIM=VALUE", "A claim that tokens must have.", separator="="),
-    Setting("oidc-signing-algs", "list", "ALGORITHM", "What tokens may be signed with.  [default: RS256]"),
-    Setting("admission-control-config-file", "path", "FILE", "An AdmissionConfiguration: Pod Security's defaults."),
-    Setting("enable-admission-plugins", "list", "NAME", "Further admission plugins: DenyServiceExternalIPs."),
-    Setting("snapshot-recipients", "list", "PUBLIC-KEY", "Encrypt snapshots for these keys of age."),
-    Setting("audit-policy-file", "path", "FILE", "An audit.k8s.io/v1 Policy: which requests are audited."),
-    Setting("audit-log-path", "path", "FILE", "Write audit events to this file."),
-    Setting("audit-webhook-config-file", "path", "FILE", "Send audit events to the server of this kubeconfig."),
-)
-"""The settings that must be equal on all masters; see security.py. The value `none` switches one off."""
+@dataclass(frozen=True, slots=True)
+class Config:
+    """The settings from `knarr up` or `knarr join`. Addresses are in their canonical form."""
 
-S3 = (
-    Setting("snapshot-s3-endpoint", "text", "URL", "The S3 server of an s3:// URL.  [default: that of AWS]"),
-    Setting("snapshot-s3-region", "text", "REGION", "The region of its bucket.  [default: us-east-1]"),
-    Setting("snapshot-s3-credentials", "path", "FILE", "The keys for it, in the format of AWS's credentials file."),
-    Setting("snapshot-s3-ca", "path", "FILE", "The CA of its certificate.  [default: the host's CAs]"),
-)
-
-HOST = (
-    Setting("node-name", "text", "NAME", "This node's name.  [default: the host's name]"),
-    Setting("node-ip", "text", "ADDRESS", "The address to serve on.  [default: auto, that of the default route]"),
-    Setting("port", "number", "PORT", "The API server's port.  [default: 6443, or that of --server]"),
-    Setting("cri", "text", "ENDPOINT", "Use this CRI runtime instead of starting a containerd."),
-    Setting("docker", "text", "ENDPOINT", "Docker's socket.  [default: unix:///var/run/docker.sock]"),
-    Setting(
-        "runtime",
+    data_dir: str
+    node_name: str = setting(
+        "text", "NAME", "This node's name.  [default: the host's name]", check=parsing.check_node_name, sticky=True
+    )
+    node_ip: str = setting(
+        "text",
+        "ADDRESS",
+        "The address to serve on.  [default: auto, that of the default route]",
+        check=parsing.check_node_ip,
+    )
+    port: int = setting(
+        "number",
+        "PORT",
+        "The API server's port.  [default: {}, or that of --server]",
+        default=6443,
+        check=parsing.check_port,
+        sticky=True,
+    )
+    _: KW_ONLY
+    cri: str | None = setting(
+        "text", "ENDPOINT", "Use this CRI runtime instead of starting a containerd.", default=None, sticky=True
+    )
+    docker: str | None = setting(
+        "text", "ENDPOINT", "Docker's socket.  [default: unix:///var/run/docker.sock]", default=None, sticky=True
+    )
+    runtime: str = setting(
         "text",
         None,
-        "How to run pods: as containers, by Docker Engine, or simulated (hollow).  [default: cri]",
-        choices=RUNTIMES,
-    ),
-    Setting("cluster-cidr", "text", "CIDR", "The address range of pods.  [default: 10.244.0.0/16]"),
-    Setting("node-cidr-mask-size", "number", "BITS", "The prefix length of each node's part of it.  [default: 24]"),
-    Setting("service-cidr", "text", "CIDR", "The address range of Services.  [default: 10.96.0.0/16]"),
-    Setting("service-node-port-range", "text", "FIRST-LAST", "The range of NodePorts.  [default: 30000-32767]"),
-    Setting("cluster-domain", "text", "DOMAIN", "The DNS domain of Services.  [default: cluster.local]"),
-    Setting(
-        "pod-routing",
+        "How to run pods: as containers, by Docker Engine, or simulated (hollow).",
+        default="cri",
+        choices=("cri", "docker", "hollow"),
+        sticky=True,
+    )
+    cluster_cidr: str = setting(
+        "text", "CIDR", "The address range of pods.", default="10.244.0.0/16", scope="cluster", sticky=True
+    )
+    node_cidr_mask_size: int | None = setting(
+        "number",
+        "BITS",
+        "The prefix length of each node's part of it.  [default: 24]",
+        default=None,
+        scope="cluster",
+        sticky=True,
+    )
+    service_cidr: str = setting(
+        "text", "CIDR", "The address range of Services.", default="10.96.0.0/16", scope="cluster", sticky=True
+    )
+    service_node_port_range: str = setting(
+        "text",
+        "FIRST-LAST",
+        "The range of NodePorts.",
+        default="30000-32767",
+        check=parsing.parse_port_range,
+        scope="cluster",
+    )
+    cluster_domain: str = setting(
+        "text",
+        "DOMAIN",
+        "The DNS domain of Services.",
+        default="cluster.local",
+        check=parsing.parse_domain,
+        scope="cluster",
+    )
+    pod_routing: str = setting(
         "text",
         None,
-        "Tunnel pod traffic only between subnets (auto), or between all nodes (vxlan).  [default: auto]",
-        choices=POD_ROUTINGS,
-    ),
-    Setting(
-        "node-monitor-grace-period",
+        "Tunnel pod traffic only between subnets (auto), or between all nodes (vxlan).",
+        default="auto",
+        choices=("auto", "vxlan"),
+        scope="cluster",
+    )
+    node_monitor_grace_period: int = setting(
         "number",
         "SECONDS",
-        "How long a node may be silent before it counts as lost.  [default: 50]",
-    ),
-    Setting("scheduler-config", "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]"),
-    Setting(
-        "snapshot-dir",
+        "How long a node may be silent before it counts as lost.",
+        default=50,
+        check=parsing.check_grace_period,
+    )
+    scheduler_config: str | None = setting(
+        "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]", default=None
+    )
+    snapshot_dir: str | None = setting(
         "location",
         "DIR",
         "Where backups are kept: a directory, or s3://BUCKET/PREFIX.  [default: backups in the data directory]",
-    ),
-    *S3,
-    Setting("snapshot-schedule-cron", "text", "SCHEDULE", "When to make backups, or none.  [default: 0 */12 * * *]"),
-    Setting("snapshot-retention", "number", "COUNT", "How many backups this master keeps.  [default: 5]"),
-    *SECURITY,
-    Setting("audit-log-maxsize", "number", "MEGABYTES", "Rotate the audit log at this size.  [default: 100]"),
-    Setting("audit-log-maxbackup", "number", "COUNT", "How many rotated audit logs to keep.  [default: 0, all]"),
-    Setting("audit-log-maxage", "number", "DAYS", "How long to keep rotated audit logs.  [default: 0, no limit]"),
-    Setting("kubeconfig", "path", "FILE", "Also write the administrator's kubeconfig here."),
-    Setting("tls-san", "list", "NAME", "An additional name for the serving certificate; may be repeated."),
-    Setting("control-plane-endpoint", "text", "HOST:PORT", "A load balancer or DNS name in front of the masters."),
-    Setting("control-plane-only", "switch", None, "Taint this master, so that no pods are scheduled to it."),
-    Setting(
-        "store",
+        default=None,
+        scope="master",
+    )
+    snapshot_s3_endpoint: str = setting(
+        "text", "URL", "The S3 server of an s3:// URL.  [default: that of AWS]", default="", scope="master"
+    )
+    snapshot_s3_region: str = setting(
+        "text", "REGION", "The region of its bucket.  [default: us-east-1]", default="", scope="master"
+    )
+    snapshot_s3_credentials: str | None = setting(
+        "path", "FILE", "The keys for it, in the format of AWS's credentials file.", default=None, scope="master"
+    )
+    snapshot_s3_ca: str | None = setting(
+        "path", "FILE", "The CA of its certificate.  [default: the host's CAs]", default=None, scope="master"
+    )
+    snapshot_schedule_cron: str = setting(
+        "text",
+        "SCHEDULE",
+        "When to make backups, or none.",
+        default="0 */12 * * *",
+        check=parsing.check_schedule,
+        scope="master",
+    )
+    snapshot_retention: int = setting(
+        "number",
+        "COUNT",
+        "How many backups this master keeps.",
+        default=5,
+        check=parsing.check_retention,
+        scope="master",
+    )
+    authentication_config: str | None = setting(
+        "path", "FILE", "An AuthenticationConfiguration: the OIDC providers of users.", default=None, scope="security"
+    )
+    oidc_issuer_url: str = setting(
+        "text", "URL", "Accept the ID tokens of this OIDC provider.", default="", scope="security"
+    )
+    oidc_client_id: str = setting(
+        "text", "ID", "The audience that these tokens must have.", default="", scope="security"
+    )
+    oidc_ca_file: str | None = setting(
+        "path",
+        "FILE",
+        "The CA of the provider's certificate.  [default: the host's CAs]",
+        default=None,
+        scope="security",
+    )
+    oidc_username_claim: str = setting(
+        "text", "CLAIM", "The claim with the user's name.  [default: sub]", default="", scope="security"
+    )
+    oidc_username_prefix: str = setting(
+        "text", "PREFIX", "Its prefix; - for none.  [default: ISSUER#, or none for email]", default="", scope="security"
+    )
+    oidc_groups_claim: str = setting("text", "CLAIM", "The claim with the user's groups.", default="", scope="security")
+    oidc_groups_prefix: str = setting("text", "PREFIX", "Their prefix.", default="", scope="security")
+    oidc_required_claim: tuple[str, ...] = setting(
+        "list", "CLAIM=VALUE", "A claim that tokens must have.", default=(), separator="=", scope="security"
+    )
+    oidc_signing_algs: tuple[str, ...] = setting(
+        "list", "ALGORITHM", "What tokens may be signed with.  [default: RS256]", default=(), scope="security"
+    )
+    admission_control_config_file: str | None = setting(
+        "path", "FILE", "An AdmissionConfiguration: Pod Security's defaults.", default=None, scope="security"
+    )
+    enable_admission_plugins: tuple[str, ...] = setting(
+        "list", "NAME", "Further admission plugins: DenyServiceExternalIPs.", default=(), scope="security"
+    )
+    snapshot_recipients: tuple[str, ...] = setting(
+        "list",
+        "PUBLIC-KEY",
+        "Encrypt snapshots for these keys of age.",
+        default=(),
+        check=parsing.check_recipients,
+        scope="security",
+    )
+    audit_policy_file: str | None = setting(
+        "path", "FILE", "An audit.k8s.io/v1 Policy: which requests are audited.", default=None, scope="security"
+    )
+    audit_log_path: str | None = setting(
+        "path", "FILE", "Write audit events to this file.", default=None, scope="security"
+    )
+    audit_webhook_config_file: str | None = setting(
+        "path", "FILE", "Send audit events to the server of this kubeconfig.", default=None, scope="security"
+    )
+    audit_log_maxsize: int = setting(
+        "number", "MEGABYTES", "Rotate the audit log at this size.", default=100, maximum=1 << 20
+    )
+    audit_log_maxbackup: int = setting(
+        "number", "COUNT", "How many rotated audit logs to keep.  [default: {}, all]", default=0, maximum=1 << 20
+    )
+    audit_log_maxage: int = setting(
+        "number", "DAYS", "How long to keep rotated audit logs.  [default: {}, no limit]", default=0, maximum=36_500
+    )
+    kubeconfig: str | None = setting("path", "FILE", "Also write the administrator's kubeconfig here.", default=None)
+    tls_san: tuple[str, ...] = setting(
+        "list",
+        "NAME",
+        "An additional name for the serving certificate; may be repeated.",
+        default=(),
+        check=parsing.check_sans,
+    )
+    control_plane_endpoint: str = setting(
+        "text",
+        "HOST:PORT",
+        "A load balancer or DNS name in front of the masters.",
+        default="",
+        check=parsing.check_endpoint,
+        scope="cluster",
+    )
+    control_plane_only: bool = setting(
+        "switch", None, "Taint this master, so that no pods are scheduled to it.", default=False, scope="master"
+    )
+    store: str = setting(
         "text",
         "etcd://HOST:PORT",
         "Keep the data in this etcd; several members are separated by commas.  [default: an embedded store]",
-    ),
-    *STORE_ACCESS,
-    Setting("store-quota", "text", "QUANTITY", "The most data in the store.  [default: by the masters' memory]"),
-    Setting(
-        "encryption-provider-config",
+        default="",
+        sticky=True,
+    )
+    store_ca: str | None = setting("path", "FILE", "The CA of etcd's certificates.", default=None, sticky=True)
+    store_cert: str | None = setting("path", "FILE", "The client certificate for etcd.", default=None, sticky=True)
+    store_key: str | None = setting("path", "FILE", "The key of that certificate.", default=None, sticky=True)
+    store_prefix: str = setting("text", "PREFIX", "What all keys in etcd begin with.", default="/knarr", sticky=True)
+    store_quota: str = setting(
+        "text",
+        "QUANTITY",
+        "The most data in the store.  [default: by the masters' memory]",
+        default="",
+        check=parsing.check_store_quota,
+        scope="master",
+    )
+    encryption_provider_config: str | None = setting(
         "path",
         "FILE",
         "Where this master keeps the keys of encrypted Secrets.  [default: pki/encryption-config.yaml]",
-    ),
-    Setting("labels", "list", "KEY=VALUE", "Initial labels of the Node.", separator="="),
-    Setting("taints", "list", "KEY=VALUE:EFFECT", "Initial taints of the Node."),
-    Setting("max-pods", "number", "COUNT", "The most pods on this node.  [default: 110]"),
-    Setting("pod-max-pids", "number", "COUNT", "The most processes in one pod.  [default: -1, no limit]"),
-    Setting(
-        "system-reserved",
+        default=None,
+        sticky=True,
+    )
+    labels: tuple[str, ...] = setting(
+        "list", "KEY=VALUE", "Initial labels of the Node.", default=(), separator="=", check=registration.labels
+    )
+    taints: tuple[str, ...] = setting(
+        "list", "KEY=VALUE:EFFECT", "Initial taints of the Node.", default=(), check=registration.taints
+    )
+    max_pods: int = setting("number", "COUNT", "The most pods on this node.", default=110, check=parsing.check_max_pods)
+    pod_max_pids: int = setting(
+        "number",
+        "COUNT",
+        "The most processes in one pod.  [default: {}, no limit]",
+        default=-1,
+        check=parsing.check_max_pids,
+    )
+    system_reserved: tuple[str, ...] = setting(
         "list",
         "RESOURCE=QUANTITY",
         "Resources that pods cannot request, such as cpu=500m,memory=1Gi.",
+        default=(),
         separator="=",
-    ),
-    Setting(
-        "eviction-hard",
+        check=node_settings.reserved,
+    )
+    eviction_hard: tuple[str, ...] = setting(
         "list",
         "SIGNAL<AMOUNT",
         "When the node evicts pods, such as 'memory.available<500Mi,nodefs.available<5%'.",
+        default=(),
         separator="<",
-    ),
-    Setting("volumes-dir", "path", "DIR", "Where local volumes are kept.  [default: volumes in the data directory]"),
-    Setting("resolv-conf", "path", "FILE", "The resolver configuration for pods.  [default: the host's]"),
-    Setting(
-        "dns-stub-domains",
+        check=node_settings.thresholds,
+    )
+    volumes_dir: str | None = setting(
+        "path",
+        "DIR",
+        "Where local volumes are kept.  [default: volumes in the data directory]",
+        default=None,
+        sticky=True,
+    )
+    resolv_conf: str | None = setting(
+        "path", "FILE", "The resolver configuration for pods.  [default: the host's]", default=None
+    )
+    dns_stub_domains: tuple[str, ...] = setting(
         "list",
         "DOMAIN=ADDRESS[:PORT]",
         "Send the pods' DNS queries for a domain to this server; may be repeated.",
+        default=(),
         separator="=",
-    ),
-    Setting("cni-bin-dir", "path", "DIR", "The directory of the CNI plugins.  [default: search the usual ones]"),
-    Setting("logs-collect", "switch", None, "Keep logs on this node, also of pods that are gone.  [default: on]"),
-    Setting("logs-max-age", "text", "DURATION", "How long this node keeps logs.  [default: 7d]"),
-    Setting("logs-max-size", "text", "QUANTITY", "The most disk space for logs on this node.  [default: 2Gi]"),
-    Setting(
-        "logs-store",
+    )
+    cni_bin_dir: str | None = setting(
+        "path", "DIR", "The directory of the CNI plugins.  [default: search the usual ones]", default=None
+    )
+    logs_collect: bool = setting(
+        "switch", None, "Keep logs on this node, also of pods that are gone.  [default: on]", default=True
+    )
+    logs_max_age: str = setting(
+        "text", "DURATION", "How long this node keeps logs.", default="7d", check=parsing.parse_log_age
+    )
+    logs_max_size: str = setting(
+        "text", "QUANTITY", "The most disk space for logs on this node.", default="2Gi", check=parsing.check_log_size
+    )
+    logs_store: str = setting(
         "endpoint",
         "URL[,OPTION=VALUE]",
         "Ship logs to this VictoriaLogs, and search them there.  [default: none, each node's own store]",
-    ),
-    Setting(
-        "logs-forward",
+        default="",
+        scope="cluster",
+    )
+    logs_forward: tuple[str, ...] = setting(
         "endpoints",
         "URL[,OPTION=VALUE]",
         "Also send logs to this Fluentd (forward://, forward+tls://) or OTLP receiver (http://, https://); "
         "may be repeated.  [default: none]",
-    ),
-)
-
-SHARED = (
-    "cluster_cidr",
-    "node_cidr_mask_size",
-    "service_cidr",
-    "control_plane_endpoint",
-    "cluster_domain",
-    "service_node_port_range",
-    "pod_routing",
-    "logs_store",
-    "logs_forward",
-)
-"""The fields that are equal on all hosts of a cluster."""
-
-
-def kept_fields(joined: bool) -> tuple[str, ...]:
-    """The fields that keep their value when their key leaves the file, because stored data, running pods or other hosts
-    depend on it. joined: whether the host got the shared settings from a cluster."""
-    host = ("node_name", "port", "runtime", "cri", "docker", "store", *(each.field for each in STORE_ACCESS))
-    return (
-        *host,
-        "encryption_provider_config",
-        "volumes_dir",
-        *(SHARED if joined else ("cluster_cidr", "node_cidr_mask_size", "service_cidr")),
+        default=(),
+        scope="cluster",
     )
 
+    # knarr sets the remaining fields itself.
+    role: str = "master"  # Or "node".
+    join: str = ""  # The ADDRESS:PORT that this host joined through.
+    store_cluster: str = ""  # The cluster's id in etcd.
+    # Each item is the JSON of [field, path, content], as read at the last start.
+    security_files: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    config_file: str = field(default="", compare=False, repr=False)  # The file of the last start.
+    file_fields: tuple[str, ...] = field(default=(), compare=False, repr=False)  # The fields that it set.
+    # The file's values that a flag overrides, as FIELD=JSON.
+    overridden: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    node_ip_detected: bool = field(default=False, compare=False, repr=False)
+    # Set until the server has confirmed a new service_cidr (service_range.py). It is "" if the old value was lost.
+    previous_service_cidr: str | None = field(default=None, compare=False, repr=False)
 
-def split_items(text: str) -> list[str]:
-    """The items of a list that is written with commas."""
-    return [item.strip() for item in text.split(",") if item.strip()]
+    @property
+    def master(self) -> bool:
+        return self.role == "master"
+
+    @property
+    def real(self) -> bool:
+        """Whether this host's node runs real containers."""
+        return self.runtime != "hollow"
+
+    @property
+    def docker_endpoint(self) -> str | None:
+        """That of the Docker Engine, "" for its usual one; None for other runtimes."""
+        return (self.docker or "") if self.runtime == "docker" else None
+
+    @property
+    def processes(self) -> tuple[str, ...]:
+        """The roles that run on this host, in starting order."""
+        return ("server", "controllers", "agent") if self.master else ("agent",)
+
+    @property
+    def paths(self) -> Paths:
+        """The paths of this cluster's files."""
+        return Paths(Path(self.data_dir))
+
+    @property
+    def server_url(self) -> str:
+        """The URL of this host's server; on a node, of the one that it joined through."""
+        return f"https://{bracketed(self.node_ip)}:{self.port}" if self.master else f"https://{self.join}"
+
+    @property
+    def forwarder_host(self) -> str:
+        """The address of this host's forwarder to the masters. It is on loopback; several hosts on one machine must
+        share that."""
+        return self.node_ip if ipaddress.ip_address(self.node_ip).is_loopback else "127.0.0.1"
+
+    @property
+    def forwarder_port(self) -> int:
+        return self.port + 2
+
+    @property
+    def member_address(self) -> str:
+        """The address at which the other masters reach this one."""
+        return f"{bracketed(self.node_ip)}:{self.port + 1}"
+
+    @property
+    def admin_kubeconfig(self) -> str:
+        """The administrator's kubeconfig."""
+        return self.kubeconfig or str(self.paths.admin_kubeconfig)
+
+    def service_address(self, offset: int) -> str:
+        """The address at `offset` in the Service range: 1 is Service default/kubernetes, 10 is cluster DNS."""
+        return str(ipaddress.ip_network(self.service_cidr)[offset])
+
+    @property
+    def node_prefix(self) -> int:
+        """The prefix length of a node's range of pod addresses: the configured one, else 24 as in Kubernetes, or the
+        whole range if that is smaller."""
+        if self.node_cidr_mask_size is not None:
+            return self.node_cidr_mask_size
+        return max(ipaddress.ip_network(self.cluster_cidr).prefixlen, NODE_PREFIX)
+
+    @property
+    def node_ports(self) -> tuple[int, int]:
+        """The first and the last NodePort."""
+        return parsing.parse_port_range(self.service_node_port_range)
+
+    @property
+    def initial_taints(self) -> tuple[str, ...]:
+        """The taints that the Node is registered with."""
+        own = (registration.CONTROL_PLANE_TAINT,) if self.control_plane_only else ()
+        return tuple(dict.fromkeys((*self.taints, *own)))
+
+    def shared(self) -> dict[str, Any]:
+        """The settings that all hosts of a cluster share, by field."""
+        return {name: getattr(self, name) for name in SHARED}
+
+    def file_contents(self) -> dict[tuple[str, str], str]:
+        """The saved contents of the security settings' files, by field and path."""
+        return {(name, path): content for name, path, content in map(json.loads, self.security_files)}
+
+    def differing_flags(self, other: Config) -> list[str]:
+        """The flags whose values differ in `other`."""
+        names = (each.field for each in HOST)
+        old = other.file_contents()
+        edited = [key[0] for key, content in self.file_contents().items() if old.get(key, content) != content]
+        return [flag_of(name) for name in names if getattr(self, name) != getattr(other, name) or name in edited]
+
+    def save(self) -> None:
+        """Save the settings in the data directory."""
+        content = json.dumps({"format": FORMAT, **dataclasses.asdict(self)}, indent=1).encode()
+        for path in (self.paths.config, self.paths.config_copy):
+            write_private(path, content)
+
+
+DEFAULTS = {each.name: each.default for each in dataclasses.fields(Config)}
+HOST = settings_of(Config)
+SECURITY = tuple(each for each in HOST if each.scope == "security")
+SHARED = tuple(each.field for each in HOST if each.scope == "cluster")
+S3 = tuple(each for each in HOST if each.key.startswith("snapshot-s3-"))
+STORE_ACCESS = tuple(each for each in HOST if each.key in ("store-ca", "store-cert", "store-key", "store-prefix"))
+
+
+def sticky_fields(joined: bool) -> list[str]:
+    """A host that has joined a cluster also keeps the settings that it got from there."""
+    return [each.field for each in HOST if each.sticky or (joined and each.scope == "cluster")]

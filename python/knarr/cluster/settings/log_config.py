@@ -3,20 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import node_settings
+from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.parsing import parse_log_age
 from knarr.logs.settings import LogEndpoint, LogSettings
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
 
 NONE = "none"
 """Removes the store or all receivers, also those that a host got when it joined."""
-AGE_SECONDS_MIN, AGE_SECONDS_MAX = 60, 36_500 * 24 * 3600
-DEFAULT_SIZE = "2Gi"
-BYTES_MIN = 16 << 20
 RECEIVERS_MAX = 8
 HINTS = {
     "logs-store": "use the URL of a VictoriaLogs, such as https://logs.example.com:9428",
@@ -26,13 +20,6 @@ HINTS = {
 
 def checked(config: Config) -> Config:
     """The settings with the endpoints in canonical form. Raises Refusal."""
-    age_seconds(config.logs_max_age)
-    # parsing a quantity loads `decimal`, which a supervisor rarely needs
-    if config.logs_max_size != DEFAULT_SIZE and not node_settings.is_amount(config.logs_max_size, least=BYTES_MIN):
-        raise Refusal(
-            f"--logs-max-size {config.logs_max_size!r} is not a size of at least {BYTES_MIN >> 20}Mi",
-            "use one such as 500Mi or 2Gi",
-        )
     found, receivers = store(config), forward(config)
     if len(receivers) > RECEIVERS_MAX:
         raise Refusal(f"--logs-forward has more than {RECEIVERS_MAX} receivers", "let a collector distribute the logs")
@@ -47,18 +34,11 @@ def log_settings(config: Config) -> LogSettings:
 
     return LogSettings(
         collect=config.logs_collect,
-        max_age_seconds=age_seconds(config.logs_max_age),
+        max_age_seconds=parse_log_age(config.logs_max_age),
         max_bytes=int(quantity(config.logs_max_size)),
         store=store(config),
         forward=forward(config),
     )
-
-
-def age_seconds(text: str) -> int:
-    seconds = node_settings.duration_seconds(text)
-    if seconds is None or not AGE_SECONDS_MIN <= seconds <= AGE_SECONDS_MAX:
-        raise Refusal(f"--logs-max-age {text!r} is not a duration from 1m to 36500d", "use one such as 36h or 7d")
-    return int(seconds)
 
 
 def store(config: Config) -> LogEndpoint | None:

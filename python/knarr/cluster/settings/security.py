@@ -1,4 +1,4 @@
-"""The settings that protect the API: `settings.SECURITY`. A master that lacks one would be a way around it.
+"""The settings that protect the API: those with the scope `security`. A master that lacks one would be a way around it.
 
 So a joining master inherits them, and `knarr status` compares them with those of the other masters. A start reads the
 files that they name, and saves their contents with the settings. Roles use only those contents.
@@ -11,13 +11,11 @@ import importlib
 import json
 import os
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import SECURITY, describe
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
+from knarr.cluster.settings.declarations import DEFAULTS, SECURITY, Config
+from knarr.cluster.settings.setting import describe
 
 READERS: Final = {
     "authentication_config": "knarr.cluster.settings.authentication:read_file",
@@ -31,19 +29,12 @@ raises ValueError with the file and line. A path without a reader is each host's
 
 
 def is_set(config: Config, field: str) -> bool:
-    return bool(getattr(config, field) != config.__dataclass_fields__[field].default)
-
-
-def check(config: Config) -> None:
-    """Raises Refusal for these settings on a node, which would not obey them."""
-    for setting in SECURITY:
-        if not config.master and is_set(config, setting.field):
-            raise Refusal(f"--{setting.key} is for masters", "leave it out")
+    return bool(getattr(config, field) != DEFAULTS[field])
 
 
 def with_files_read(config: Config, say: Callable[[str], None]) -> Config:
     """The settings with the current contents of their files. Raises Refusal."""
-    saved, entries = _saved(config), []
+    saved, entries = config.file_contents(), []
     for field, path in _files(config).items():
         if (field, path) in saved and not os.path.lexists(path):
             say(f"warning: {path} is gone; using the content that it had at the last start")
@@ -56,14 +47,8 @@ def with_files_read(config: Config, say: Callable[[str], None]) -> Config:
 
 def contents(config: Config) -> dict[str, str]:
     """What the files contained at the last start, by field. Raises Refusal."""
-    saved = _saved(config)
+    saved = config.file_contents()
     return {field: saved.get((field, path)) or _read(field, path) for field, path in _files(config).items()}
-
-
-def edited_fields(config: Config, before: Config) -> list[str]:
-    """The fields whose files have the same name but another content."""
-    old = _saved(before)
-    return [key[0] for key, content in _saved(config).items() if old.get(key, content) != content]
 
 
 def shared(config: Config) -> dict[str, Any]:
@@ -128,10 +113,6 @@ def inherited(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any
 
 def _files(config: Config) -> dict[str, str]:
     return {field: getattr(config, field) for field in READERS if getattr(config, field)}
-
-
-def _saved(config: Config) -> dict[tuple[str, str], str]:
-    return {(field, path): content for field, path, content in map(json.loads, config.security_files)}
 
 
 def _read(field: str, path: str) -> str:

@@ -21,7 +21,7 @@ from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, r
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, config_file, declarations, log_config, security
 from knarr.cluster.settings.config_file import ConfigFile
-from knarr.cluster.settings.declarations import flag_of
+from knarr.cluster.settings.setting import describe, flag_of
 from knarr.cluster.settings.validation import checked
 
 Say = Callable[[str], None]
@@ -105,9 +105,9 @@ def configure(request: Requested, say: Say) -> Config:
             raise Refusal(message, f"leave it out, or use --node-name {before.node_name}")
     if "--server" in request.origins and not before.join:
         say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
-    for name in declarations.kept_fields(joined=bool(before.join)):
+    for name in declarations.sticky_fields(joined=bool(before.join)):
         if name in before.file_fields and name not in (*config.file_fields, *request.values):
-            key, value = config_file.spelling(flag_of(name)[2:]), declarations.describe(getattr(config, name))
+            key, value = config_file.spelling(flag_of(name)[2:]), describe(getattr(config, name))
             say(f"warning: {key} is no longer in the file, but stays {value}")
     for name in declarations.SHARED:
         if getattr(config, name) != getattr(before, name):

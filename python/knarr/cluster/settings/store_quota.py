@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.node_settings import is_amount
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
+from knarr.cluster.settings.declarations import Config
 
 MIB: Final = 1 << 20
-SETTING_BYTES_MIN: Final = 16 * MIB
 DEFAULT_BYTES_MIN: Final = 64 * MIB
 DEFAULT_BYTES_MAX: Final = 8192 * MIB
 BASE_MEMORY_BYTES: Final = 512 * MIB
@@ -22,25 +18,11 @@ MEMORY_PER_BYTE: Final = 4
 NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
 
 
-def check(config: Config) -> None:
-    """Raises Refusal for an invalid setting."""
-    if not config.store_quota:
-        return
-    if not config.master:
-        raise Refusal("--store-quota is for masters", "leave it out")
-    if not is_amount(config.store_quota, least=SETTING_BYTES_MIN):
-        raise Refusal(
-            f"--store-quota {config.store_quota!r} is not a size of at least {SETTING_BYTES_MIN // MIB}Mi",
-            "use one such as 512Mi or 2Gi",
-        )
-
-
 def own_bytes(config: Config) -> int:
-    """The quota that this master allows. Call it in the server's process, whose limits count. Raises Refusal."""
+    """The quota that this master allows. Call it in the server's process, whose limits count."""
     from knarr.kits.system.memory_limit import memory_limit
     from knarr.kits.text.quantity import quantity, whole
 
-    check(config)
     return whole(quantity(config.store_quota)) if config.store_quota else default_bytes(memory_limit())
 
 

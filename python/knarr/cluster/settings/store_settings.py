@@ -9,13 +9,11 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.cluster.child import in_child
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
+from knarr.cluster.settings.declarations import Config
 
 SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")

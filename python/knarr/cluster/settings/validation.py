@@ -8,7 +8,6 @@ import json
 import os
 import re
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import (
@@ -17,46 +16,21 @@ from knarr.cluster.settings import (
     declarations,
     log_config,
     node_settings,
-    registration,
     security,
-    store_quota,
     store_settings,
 )
+from knarr.cluster.settings.declarations import Config
+from knarr.cluster.settings.parsing import parse_domain, parse_network
+from knarr.cluster.settings.setting import Setting
 
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
-
-DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
-PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
-GRACE_SECONDS_MIN = 12
 NODES_BITS_MAX = 16
 """A cluster can have at most 2^16 node ranges, as in Kubernetes."""
 
 
 def checked(config: Config) -> Config:
     """The validated settings, or a Refusal that names the flag and its valid values."""
-    if len(config.node_name) > 253 or not DNS_1123_SUBDOMAIN.fullmatch(config.node_name):
-        raise Refusal(
-            f"--node-name {config.node_name!r} is not a node name",
-            "use lower-case letters, digits, '-' and '.', at most 253, beginning and ending with a letter or digit",
-        )
-    address = parsed_address("--node-ip", config.node_ip)
-    if address.is_unspecified or address.is_multicast or (address.version == 4 and address.is_reserved):
-        raise Refusal(
-            f"--node-ip {address} is not the address of a host", "use one of this host's, such as 192.168.1.10"
-        )
-    if not 1 <= config.port <= 65533:
-        raise Refusal(
-            f"--port {config.port} is not a port", "use a number from 1 to 65533; the next two ports are used as well"
-        )
-    if config.node_monitor_grace_period < GRACE_SECONDS_MIN:
-        raise Refusal(
-            f"--node-monitor-grace-period {config.node_monitor_grace_period} is too short for working nodes",
-            f"use at least {GRACE_SECONDS_MIN}; nodes report every ten seconds",
-        )
     for setting in declarations.HOST:
-        if setting.choices and (value := getattr(config, setting.field)) not in setting.choices:
-            raise Refusal(f"--{setting.key} {value!r} is not known", f"use one of: {', '.join(setting.choices)}")
+        check_setting(setting, config)
     for runtime, endpoint in (("cri", config.cri), ("docker", config.docker)):
         if endpoint is None:
             continue
@@ -65,25 +39,32 @@ def checked(config: Config) -> Config:
         if config.runtime != runtime:
             combined = f"--{runtime} {endpoint} and --runtime {config.runtime} cannot be combined"
             raise Refusal(combined, "use only one of them")
-    for name in config.tls_san:
-        checked_san(name)
-    if config.control_plane_endpoint:
-        checked_endpoint(config.control_plane_endpoint)
-    check_node(config)
     check_volumes_dir(config)
     store_settings.check(config)
-    store_quota.check(config)
-    security.check(config)
     audit.check(config)
     check_access(config)
     backup_settings.check(config)
     config = dataclasses.replace(
-        checked_ranges(log_config.checked(config), address),
-        cluster_domain=checked_domain(config.cluster_domain),
+        checked_ranges(log_config.checked(config)),
+        cluster_domain=parse_domain(config.cluster_domain),
         service_node_port_range="{}-{}".format(*config.node_ports),
     )
     node_settings.stub_domains(config.dns_stub_domains, config.cluster_domain, config.service_address(10))
     return config
+
+
+def check_setting(setting: Setting, config: Config) -> None:
+    flag, value = f"--{setting.key}", getattr(config, setting.field)
+    if value == setting.default:
+        return
+    if setting.scope in ("master", "security") and not config.master:
+        raise Refusal(f"{flag} is for masters", "leave it out")
+    if setting.choices and value not in setting.choices:
+        raise Refusal(f"{flag} {value!r} is not known", f"use one of: {', '.join(setting.choices)}")
+    if setting.maximum is not None and not 0 <= value <= setting.maximum:
+        raise Refusal(f"{flag} {value} is out of range", f"use 0 to {setting.maximum}")
+    if setting.check is not None:
+        setting.check(value)
 
 
 def check_access(config: Config) -> None:
@@ -93,22 +74,6 @@ def check_access(config: Config) -> None:
 
         authentication.check(config)
         admission.check(config)
-
-
-def check_node(config: Config) -> None:
-    """Raises Refusal for invalid settings of the Node and its pods."""
-    registration.labels(config.labels)
-    registration.taints(config.taints)
-    node_settings.reserved(config.system_reserved)
-    node_settings.thresholds(config.eviction_hard)
-    if not 0 <= config.max_pods < 1 << 31:
-        raise Refusal(f"--max-pods {config.max_pods} is not a number of pods", "use one such as 110")
-    if not -1 <= config.pod_max_pids <= PIDS_MAX:
-        raise Refusal(
-            f"--pod-max-pids {config.pod_max_pids} is out of range", f"use at most {PIDS_MAX}, or -1 for no limit"
-        )
-    if config.control_plane_only and not config.master:
-        raise Refusal("--control-plane-only is for masters", "leave it out")
 
 
 def check_volumes_dir(config: Config) -> None:
@@ -133,10 +98,11 @@ def saved_volumes_dir(config: Config) -> object:
         return None
 
 
-def checked_ranges(config: Config, address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> Config:
+def checked_ranges(config: Config) -> Config:
     """The settings with the node's address and the address ranges in canonical form. Raises Refusal."""
-    cluster = parsed_network("--cluster-cidr", config.cluster_cidr)
-    service = parsed_network("--service-cidr", config.service_cidr)
+    address = ipaddress.ip_address(config.node_ip)
+    cluster = parse_network("--cluster-cidr", config.cluster_cidr)
+    service = parse_network("--service-cidr", config.service_cidr)
     if service.num_addresses < 16:
         raise Refusal(
             f"--service-cidr {config.service_cidr} is too small",
@@ -174,52 +140,3 @@ def checked_ranges(config: Config, address: ipaddress.IPv4Address | ipaddress.IP
                 f"{flag} {network} contains this node's own address, {address}", f"use another range with {flag}"
             )
     return dataclasses.replace(config, node_ip=str(address), cluster_cidr=str(cluster), service_cidr=str(service))
-
-
-def checked_domain(text: str) -> str:
-    """The cluster domain in lower case, without a final dot. Raises Refusal."""
-    domain = text.lower().removesuffix(".")
-    too_long = len(f"kubernetes.default.svc.{domain}") > 253 or any(len(label) > 63 for label in domain.split("."))
-    if too_long or not DNS_1123_SUBDOMAIN.fullmatch(domain) or domain.rpartition(".")[2].isdigit():
-        raise Refusal(f"--cluster-domain {text!r} is not a DNS domain", "use one such as cluster.local")
-    return domain
-
-
-def parsed_port_range(text: str) -> tuple[int, int]:
-    found = re.fullmatch(r"([0-9]{1,5}) *- *([0-9]{1,5})", text)
-    if not found or not 1 <= int(found[1]) <= int(found[2]) <= 65535:
-        raise Refusal(f"--service-node-port-range {text!r} is not a port range", "use FIRST-LAST, such as 30000-32767")
-    return int(found[1]), int(found[2])
-
-
-def checked_san(name: str) -> None:
-    """Raises Refusal for anything but an address or a DNS name (which may begin with the label `*`)."""
-    try:
-        ipaddress.ip_address(name)
-    except ValueError:
-        plain = name.lower().removeprefix("*.")
-        if len(plain) > 253 or not DNS_1123_SUBDOMAIN.fullmatch(plain):
-            raise Refusal(
-                f"--tls-san {name!r} is neither a DNS name nor an IP address", "use one such as api.example.com"
-            ) from None
-
-
-def checked_endpoint(text: str) -> None:
-    """Raises Refusal if it is not HOST:PORT."""
-    host, _, port = text.rpartition(":")
-    if not DNS_1123_SUBDOMAIN.fullmatch(host.lower()) or not port.isdigit() or not 1 <= int(port) <= 65535:
-        raise Refusal(f"--control-plane-endpoint {text!r} is not HOST:PORT", "use one such as api.example.com:6443")
-
-
-def parsed_address(flag: str, text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    try:
-        return ipaddress.ip_address(text)
-    except ValueError:
-        raise Refusal(f"{flag} {text!r} is not an IP address", "use one of this host's, such as 192.168.1.10") from None
-
-
-def parsed_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
-    try:
-        return ipaddress.ip_network(text)
-    except ValueError as cause:
-        raise Refusal(f"{flag} {text!r} is not a network: {cause}", "use ADDRESS/BITS, such as 10.244.0.0/16") from None

@@ -1,0 +1,173 @@
+"""Checks and parses the values of single settings. An invalid value raises a Refusal that names its flag."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import time
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.node_settings import duration_seconds, is_amount
+from knarr.kits.crypto import age_keys
+
+if TYPE_CHECKING:
+    from knarr.controllers._cronjob.schedule import Schedule
+
+DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
+PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
+GRACE_SECONDS_MIN = 12
+AGE_SECONDS_MIN, AGE_SECONDS_MAX = 60, 36_500 * 24 * 3600
+SIZE_BYTES_MIN = 16 << 20  # The smallest store quota, and the smallest log store.
+NEVER = "none"  # This schedule makes no backups.
+
+
+def check_node_name(name: str) -> None:
+    if len(name) > 253 or not DNS_1123_SUBDOMAIN.fullmatch(name):
+        raise Refusal(
+            f"--node-name {name!r} is not a node name",
+            "use lower-case letters, digits, '-' and '.', at most 253, beginning and ending with a letter or digit",
+        )
+
+
+def check_node_ip(text: str) -> None:
+    address = parse_address("--node-ip", text)
+    if address.is_unspecified or address.is_multicast or (address.version == 4 and address.is_reserved):
+        raise Refusal(
+            f"--node-ip {address} is not the address of a host", "use one of this host's, such as 192.168.1.10"
+        )
+
+
+def check_port(port: int) -> None:
+    if not 1 <= port <= 65533:
+        raise Refusal(
+            f"--port {port} is not a port", "use a number from 1 to 65533; the next two ports are used as well"
+        )
+
+
+def check_grace_period(seconds: int) -> None:
+    if seconds < GRACE_SECONDS_MIN:
+        raise Refusal(
+            f"--node-monitor-grace-period {seconds} is too short for working nodes",
+            f"use at least {GRACE_SECONDS_MIN}; nodes report every ten seconds",
+        )
+
+
+def check_max_pods(count: int) -> None:
+    if not 0 <= count < 1 << 31:
+        raise Refusal(f"--max-pods {count} is not a number of pods", "use one such as 110")
+
+
+def check_max_pids(count: int) -> None:
+    if not -1 <= count <= PIDS_MAX:
+        raise Refusal(f"--pod-max-pids {count} is out of range", f"use at most {PIDS_MAX}, or -1 for no limit")
+
+
+def check_retention(count: int) -> None:
+    if count < 1:
+        hint = f"use 1 or more; to make no backups, set --snapshot-schedule-cron {NEVER}"
+        raise Refusal(f"--snapshot-retention {count} would keep no backup", hint)
+
+
+def check_schedule(text: str) -> None:
+    if text != NEVER:
+        hint = f"use one such as '0 */12 * * *' or '@every 6h', or {NEVER}"
+        try:
+            problem = "" if parse_schedule(text).after(int(time.time())) else "that time never comes"
+        except ValueError as cause:
+            problem = str(cause)
+        if problem:
+            raise Refusal(f"--snapshot-schedule-cron {text!r} is invalid: {problem}", hint)
+
+
+def parse_schedule(text: str) -> Schedule:
+    """The schedule is in the host's time zone. Raises ValueError."""
+    from knarr.controllers._cronjob.schedule import Schedule
+
+    if "TZ=" in text:
+        raise ValueError("the time zone is always the host's")
+    return Schedule(text, None)
+
+
+def check_recipients(recipients: Iterable[str]) -> None:
+    for recipient in recipients:
+        try:
+            age_keys.parse_recipient(recipient)
+        except ValueError:
+            shown = f"{recipient!r} is not a public key of age"
+            shown = "has a private key" if "AGE-SECRET" in recipient.upper() else shown
+            raise Refusal(f"--snapshot-recipients {shown}", "use the age1... of `knarr snapshot keygen`") from None
+
+
+def check_store_quota(text: str) -> None:
+    if not is_amount(text, least=SIZE_BYTES_MIN):
+        raise Refusal(
+            f"--store-quota {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi",
+            "use one such as 512Mi or 2Gi",
+        )
+
+
+def check_log_size(text: str) -> None:
+    if not is_amount(text, least=SIZE_BYTES_MIN):
+        raise Refusal(
+            f"--logs-max-size {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi",
+            "use one such as 500Mi or 2Gi",
+        )
+
+
+def parse_log_age(text: str) -> int:
+    seconds = duration_seconds(text)
+    if seconds is None or not AGE_SECONDS_MIN <= seconds <= AGE_SECONDS_MAX:
+        raise Refusal(f"--logs-max-age {text!r} is not a duration from 1m to 36500d", "use one such as 36h or 7d")
+    return int(seconds)
+
+
+def check_sans(names: Iterable[str]) -> None:
+    """Raises Refusal for anything but an address or a DNS name (which may begin with the label `*`)."""
+    for name in names:
+        try:
+            ipaddress.ip_address(name)
+        except ValueError:
+            plain = name.lower().removeprefix("*.")
+            if len(plain) > 253 or not DNS_1123_SUBDOMAIN.fullmatch(plain):
+                raise Refusal(
+                    f"--tls-san {name!r} is neither a DNS name nor an IP address", "use one such as api.example.com"
+                ) from None
+
+
+def parse_domain(text: str) -> str:
+    """The cluster domain in lower case, without a final dot. Raises Refusal."""
+    domain = text.lower().removesuffix(".")
+    too_long = len(f"kubernetes.default.svc.{domain}") > 253 or any(len(label) > 63 for label in domain.split("."))
+    if too_long or not DNS_1123_SUBDOMAIN.fullmatch(domain) or domain.rpartition(".")[2].isdigit():
+        raise Refusal(f"--cluster-domain {text!r} is not a DNS domain", "use one such as cluster.local")
+    return domain
+
+
+def parse_port_range(text: str) -> tuple[int, int]:
+    found = re.fullmatch(r"([0-9]{1,5}) *- *([0-9]{1,5})", text)
+    if not found or not 1 <= int(found[1]) <= int(found[2]) <= 65535:
+        raise Refusal(f"--service-node-port-range {text!r} is not a port range", "use FIRST-LAST, such as 30000-32767")
+    return int(found[1]), int(found[2])
+
+
+def check_endpoint(text: str) -> None:
+    """Raises Refusal if it is not HOST:PORT."""
+    host, _, port = text.rpartition(":")
+    if not DNS_1123_SUBDOMAIN.fullmatch(host.lower()) or not port.isdigit() or not 1 <= int(port) <= 65535:
+        raise Refusal(f"--control-plane-endpoint {text!r} is not HOST:PORT", "use one such as api.example.com:6443")
+
+
+def parse_address(flag: str, text: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
+    try:
+        return ipaddress.ip_address(text)
+    except ValueError:
+        raise Refusal(f"{flag} {text!r} is not an IP address", "use one of this host's, such as 192.168.1.10") from None
+
+
+def parse_network(flag: str, text: str) -> ipaddress.IPv4Network | ipaddress.IPv6Network:
+    try:
+        return ipaddress.ip_network(text)
+    except ValueError as cause:
+        raise Refusal(f"{flag} {text!r} is not a network: {cause}", "use ADDRESS/BITS, such as 10.244.0.0/16") from None

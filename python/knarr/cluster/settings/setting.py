@@ -1,0 +1,60 @@
+"""The form of a setting's declaration. The flag, the key of the file and the validation all follow from it."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable
+from typing import Any, Literal, NamedTuple
+
+ValueType = Literal["text", "path", "location", "number", "switch", "list", "endpoint", "endpoints"]
+"""A location is a path or a URL. An endpoint is a receiver of logs."""
+
+Scope = Literal["host", "master", "security", "cluster"]
+"""Each `host` or `master` has its own value. `security` is equal on all masters, and `cluster` on all hosts."""
+
+OFF = "none"  # This value switches a security setting off.
+
+
+class Setting(NamedTuple):
+    key: str  # The flag without its dashes.
+    type: ValueType
+    metavar: str | None
+    help: str
+    default: Any = None
+    check: Callable[[Any], object] | None = None  # Raises Refusal. It is not called for the default.
+    choices: tuple[str, ...] = ()
+    maximum: int | None = None  # The number must be between 0 and this.
+    separator: str = ""  # Joins the name and the value of a list's item. The file may then have a mapping.
+    scope: Scope = "host"
+    sticky: bool = False  # Data or pods depend on the value, so it stays when its key is removed from the file.
+
+    @property
+    def field(self) -> str:
+        return self.key.replace("-", "_")
+
+
+def setting(type: ValueType, metavar: str | None, help: str, default: Any = dataclasses.MISSING, **rest: Any) -> Any:
+    """Declare a field of a dataclass as a setting. Its default is appended to the help, or replaces `{}` there."""
+    if default and "[default:" not in help:
+        help += "  [default: {}]"
+    declared = Setting("", type, metavar, help.format(default), default, **rest)
+    return dataclasses.field(default=default, metadata={Setting: declared})
+
+
+def settings_of(cls: Any) -> tuple[Setting, ...]:
+    fields = (each for each in dataclasses.fields(cls) if each.metadata)
+    return tuple(each.metadata[Setting]._replace(key=each.name.replace("_", "-")) for each in fields)
+
+
+def flag_of(field: str) -> str:
+    return f"--{field.replace('_', '-')}"
+
+
+def describe(value: object) -> str:
+    """A setting's value, for a message."""
+    return (" and ".join(value) if isinstance(value, list | tuple) else str(value)) or "none"
+
+
+def split_items(text: str) -> list[str]:
+    """The items of a list that is written with commas."""
+    return [item.strip() for item in text.split(",") if item.strip()]
