@@ -45,7 +45,7 @@ IMPORTERS = {
     "cluster/store_guard.py": "the trial opening of a stopped master's store",
     "cluster/api/masters.py": "the forwarder",
     "cluster/store_copy.py": "the stores between which a cluster moves",
-    "cluster/backup/restore.py": "the store that a snapshot becomes",
+    "cluster/hosts/restore.py": "the store that a snapshot becomes",
     "cluster/settings/store_settings.py": "the check of an external etcd",
     "codec.py": "the codecs, for everybody",
     "controllers/_cronjob/schedule.py": "the reader of cron schedules",

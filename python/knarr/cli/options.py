@@ -7,8 +7,9 @@ from typing import Any
 
 import click
 
+from knarr.cluster import startup
 from knarr.cluster.config import Config, checked_path, default_data_dir, settle
-from knarr.cluster.settings import config_file, declarations, startup
+from knarr.cluster.settings import config_file, declarations
 from knarr.cluster.settings.setting import Setting, split_items
 from knarr.cluster.supervision import notify
 

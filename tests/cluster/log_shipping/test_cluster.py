@@ -12,7 +12,8 @@ import signal
 from dataclasses import replace
 
 import pytest
-from knarr.cluster.settings import log_config, startup
+from knarr.cluster import startup
+from knarr.cluster.settings import log_config
 from knarr.logs.settings import LogSettings
 
 from tests.cluster.log_shipping.receivers import Collector, VictoriaLogs, certificates, source

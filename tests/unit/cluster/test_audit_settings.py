@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 from knarr.client.audit_files import read_policy, read_webhook
+from knarr.cluster import startup
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import startup
 
 POLICY = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: Metadata\n"
 WEBHOOK = """apiVersion: v1

@@ -11,13 +11,13 @@ from typing import Any
 
 import pytest
 from knarr.agent.node.pressure import THRESHOLDS
-from knarr.cluster import address, lifecycle
+from knarr.cluster import address, lifecycle, startup
 from knarr.cluster.api import masters
 from knarr.cluster.config import Config, is_primary, load, resolved, settle
 from knarr.cluster.hosts import join_request
 from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import config_file, log_config, node_settings, startup
+from knarr.cluster.settings import config_file, log_config, node_settings
 from knarr.cluster.supervision import node_netns
 from knarr.logs.settings import LogEndpoint, LogSettings
 

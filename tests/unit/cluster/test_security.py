@@ -6,9 +6,10 @@ from __future__ import annotations
 import json
 
 import pytest
+from knarr.cluster import startup
 from knarr.cluster.config import load
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import security, startup
+from knarr.cluster.settings import security
 
 POLICY = "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n- level: Metadata\n"
 

@@ -8,9 +8,8 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cluster import checks
+from knarr.cluster import checks, startup
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import startup
 
 
 @click.command()

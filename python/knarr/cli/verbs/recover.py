@@ -5,10 +5,9 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster import lifecycle
+from knarr.cluster import lifecycle, startup
 from knarr.cluster.config import load, settle
 from knarr.cluster.hosts import recovery
-from knarr.cluster.settings import startup
 
 
 @click.command()

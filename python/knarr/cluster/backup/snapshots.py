@@ -20,11 +20,11 @@ from knarr.cluster import encryption
 from knarr.cluster.api import masters
 from knarr.cluster.api.admin_client import call, failing_as
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.restore import create_store
-from knarr.cluster.backup.restore import restore as restore
 from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
 from knarr.cluster.config import Config
 from knarr.cluster.hosts.membership import group
+from knarr.cluster.hosts.restore import create_store
+from knarr.cluster.hosts.restore import restore as restore
 from knarr.cluster.pki.prepare import alone
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.settings import backup_settings, security

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from knarr.client.drain import Options, cordon, evict, has_ended, verdict
 from knarr.client.errors import ApiError, NotFound
-from knarr.cluster import address, lifecycle, store_guard
+from knarr.cluster import address, lifecycle, startup, store_guard
 from knarr.cluster.api import group_record
 from knarr.cluster.api.admin_client import call, failing_as, with_master
 from knarr.cluster.api.masters import api_address, known, remember
@@ -19,7 +19,6 @@ from knarr.cluster.config import Config, bracketed
 from knarr.cluster.hosts import deletion
 from knarr.cluster.pki.rotation_state import value_in
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import startup
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline

@@ -11,12 +11,12 @@ from typing import Any
 
 from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
-from knarr.cluster import lifecycle, store_guard
+from knarr.cluster import lifecycle, startup, store_guard
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.admin_client import call_at, send
 from knarr.cluster.api.group_record import Record
 from knarr.cluster.config import Config, settle, with_defaults
-from knarr.cluster.hosts import replaced
+from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.join_request import (
     RESPONSE_SECONDS_MAX,
     Cluster,
@@ -34,7 +34,6 @@ from knarr.cluster.pki.credentials import certificate_problem
 from knarr.cluster.pki.key_file import key_file_problem
 from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import startup
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.security import with_files_read
 from knarr.cluster.settings.validation import checked
@@ -199,7 +198,7 @@ def replace(
     else:
         files = ask_node(config, cluster.url, authority, cluster.token, given, say)
     config = settle_from(config, files.settings)
-    if aside := replaced.set_aside(config):
+    if aside := store_replacement.set_aside(config):
         say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
     known.paths.masters.unlink(missing_ok=True)
     save(config, files)

@@ -8,13 +8,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
-from knarr.cluster import address, encryption, store_guard
+from knarr.cluster import address, encryption, startup, store_guard
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import credentials, host_certificates, key_file, repair_hints, rotation_state
 from knarr.cluster.pod_ranges import shortage
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import startup, store_quota
+from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
 from knarr.cluster.supervision import failures
 from knarr.cluster.supervision.supervisor import called, containerd_of, read_state

@@ -8,10 +8,9 @@ from __future__ import annotations
 import dataclasses
 import time
 
-from knarr.cluster import address
+from knarr.cluster import address, startup
 from knarr.cluster.config import Config
 from knarr.cluster.pki.prepare import alone, forget_previous_address
-from knarr.cluster.settings import startup
 from knarr.cluster.settings.validation import checked
 
 LOOK_SECONDS = 2.0

@@ -13,7 +13,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from knarr.cluster import encryption
+from knarr.cluster import encryption, startup
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.backup import snapshot_file
 from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
@@ -27,12 +27,12 @@ from knarr.cluster.config import (
     with_defaults,
     write_private,
 )
-from knarr.cluster.hosts import replaced
+from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.recovery import begin_group
 from knarr.cluster.pki.key_file import check_directory
 from knarr.cluster.pki.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings import security, startup, store_settings
+from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.validation import checked
 from knarr.cluster.status import master_status
@@ -77,13 +77,13 @@ def restore(
         new_id = unpack(config, file, identities, contents, scratch)
         earlier = (group_record.group_in(contents.about.get("group")), record.latest if record else None)
         group = group_record.successor(new_id, *earlier, *(each.group for each in found))
-        if aside := replaced.set_aside(before or config):
+        if aside := store_replacement.set_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
         for name, content in files.items():
             write_private(paths.data_dir / name, content)
         if ENCRYPTION_KEYS in contents.files:
             encryption.restore_keys(config, contents.files[ENCRYPTION_KEYS])
-        replaced.move_entries(scratch / "store", paths.store)
+        store_replacement.move_entries(scratch / "store", paths.store)
         begin_group(config, group, [*former, *(record.former if record else ())])
         security.with_files_read(config, say).save()
     except BaseException:
