@@ -8,11 +8,11 @@ Imports only what every command needs: `knarr get pods` should take no longer th
 from __future__ import annotations
 
 import gc
-import io
 import os
 import sys
 from pathlib import Path
 
+from knarr.cli.client_setup import local_kubeconfig, write_utf8
 from knarr.cli.verbs import verb_names
 
 #: Most of kubectl's commands end before they have allocated so many objects, so the collector never runs.
@@ -62,24 +62,6 @@ def _is_for_kubectl(arguments: list[str]) -> bool:
     from knarr.kubectl import plugins
 
     return kubectl.is_command(arguments) or kubectl.is_alias(arguments) or plugins.find(arguments) is not None
-
-
-def local_kubeconfig() -> Path:
-    """That of the cluster in the default data directory."""
-    from knarr.cluster.config import resolved
-    from knarr.cluster.refusal import Refusal
-
-    try:
-        return Path(resolved(None)) / "admin.conf"
-    except Refusal as refusal:
-        sys.exit(refusal.text())
-
-
-def write_utf8() -> None:
-    """Like kubectl, whatever the locale. Bytes of an argument that are not UTF-8 are written unchanged."""
-    for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(encoding="utf-8", errors="surrogateescape")
 
 
 def open_standard_files() -> None:

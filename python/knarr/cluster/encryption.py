@@ -5,16 +5,15 @@ from __future__ import annotations
 
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.api.admin_client import call, failing_as, require_master
 from knarr.cluster.config import Config
 from knarr.cluster.pki.key_file import check_directory, key_file, reporting_file_errors
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.waiting import wait_until
+from knarr.cluster.waiting import Say, wait_until
 from knarr.files import encryption_file
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
@@ -24,7 +23,6 @@ STEP_SECONDS_MAX = 600.0  # without progress; a purge takes as long as a snapsho
 OBSTACLE_SECONDS_MAX = 5.0  # the masters retry every second, and a new leader first takes the others for down
 CONTINUES = "the masters continue by themselves; `knarr secrets status` shows how far they are"
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/encryption.md"
-Say = Callable[[str], None]
 Status = dict[str, Any]
 
 
@@ -52,11 +50,6 @@ def status(config: Config) -> Status:
     require_master(config)
     with failing_as("cannot read the state of the encryption"):
         return call(config, "GET", PATH)
-
-
-def require_master(config: Config) -> None:
-    if not config.master:
-        raise Refusal("this host is a node, not a master", "run it on a master")
 
 
 def enable(config: Config, say: Say) -> Status:

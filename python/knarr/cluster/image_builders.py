@@ -19,8 +19,9 @@ from knarr.agent.errors import AgentError
 from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
 from knarr.cluster.config import Config
-from knarr.cluster.images import Say, load, refuse_without_images, refusing
+from knarr.cluster.images import load, refuse_without_images, refusing
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say
 
 DOCKER_SECONDS = 2.0
 NO_CLIENT = "install the package docker-cli (docker-ce-cli in Docker's own repository), or buildah"

@@ -24,6 +24,7 @@ from knarr.client import AlreadyExists, ApiError, HttpClient, NotFound, load_kub
 from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
 from knarr.kits.text.image_references import is_reference
@@ -31,7 +32,6 @@ from knarr.kits.text.image_references import is_reference
 LOOK_SECONDS = 0.2
 STALL_SECONDS = 120.0
 """How long to wait while no node makes progress: time for several of their retries."""
-Say = Callable[[str], None]
 
 
 class Image(NamedTuple):

@@ -12,10 +12,8 @@ import os
 import shutil
 import signal
 import sys
-from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from pathlib import Path
-from typing import Any
 
 from knarr.cluster.child import in_child
 from knarr.cluster.config import Config, load, remembered, write_private
@@ -23,7 +21,6 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.settings import store_settings
 from knarr.cluster.supervision import failures, notify, systemd
-from knarr.cluster.supervision.failures import forget_refusal as forget_refusal
 from knarr.cluster.supervision.supervisor import (
     ROLES,
     STOP_SECONDS_MAX,
@@ -33,9 +30,10 @@ from knarr.cluster.supervision.supervisor import (
     end_strays,
     locked,
     role_of,
+    supervisor_of,
 )
-from knarr.cluster.supervision.supervisor import supervisor_of as supervisor_of
 from knarr.cluster.supervision.systemd_unit import save_proxies
+from knarr.cluster.waiting import Say
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 
 DOWN_SECONDS_MAX = 90.0
@@ -48,7 +46,7 @@ class SupervisorEnded(Refusal):
         super().__init__("the supervisor ended before everything had started", f"see {config.paths.log('supervisor')}")
 
 
-def up(config: Config, say: Callable[[str], None], take_over: bool = False) -> None:
+def up(config: Config, say: Say, take_over: bool = False) -> None:
     """Run the cluster in the foreground until SIGTERM or SIGINT. take_over: replace a running supervisor, and keep the
     pods. Raises Refusal."""
     if take_over:
@@ -83,7 +81,7 @@ def kill_supervisor(config: Config) -> None:
         running.wait(KILL_SECONDS_MAX)
 
 
-def up_detached(config: Config, say: Callable[[str], None]) -> None:
+def up_detached(config: Config, say: Say) -> None:
     """Start the cluster in the background, and at every boot if it has a unit. Returns once it serves. Raises Refusal.
     Restarts nothing if it is already running with these settings."""
     unit = systemd.installed_unit(config.data_dir) if systemd.can_start_here() else None
@@ -134,7 +132,7 @@ def begin(config: Config) -> None:
         raise
 
 
-def refuse_unfit(config: Config, say: Callable[[str], None]) -> None:
+def refuse_unfit(config: Config, say: Say) -> None:
     """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
 
     def check_host() -> None:
@@ -219,7 +217,7 @@ def supervise_detached(config: Config, writer: int) -> None:
         os._exit(1)
 
 
-def fork_supervisor(config: Config, say: Callable[[str], None]) -> None:
+def fork_supervisor(config: Config, say: Say) -> None:
     """Start a supervisor in the background, and wait until the cluster serves. Raises Refusal."""
     from knarr.cluster.status.readiness import await_ready  # loads HTTP and TLS, which a supervisor does not need
 
@@ -245,7 +243,7 @@ def fork_supervisor(config: Config, say: Callable[[str], None]) -> None:
         os.close(reader)
 
 
-def await_supervisor(config: Config, say: Callable[[str], None], supervisor: Process | None) -> None:
+def await_supervisor(config: Config, say: Say, supervisor: Process | None) -> None:
     """Wait until the cluster serves under a supervisor that is not our child. Raises SupervisorEnded, Refusal."""
     from knarr.cluster.status.readiness import await_ready
 
@@ -257,7 +255,7 @@ def await_supervisor(config: Config, say: Callable[[str], None], supervisor: Pro
     await_ready(config, say, supervisor, announced)
 
 
-def enable_unit(config: Config, say: Callable[[str], None], unit: systemd.Unit) -> bool:
+def enable_unit(config: Config, say: Say, unit: systemd.Unit) -> bool:
     """Let the cluster start at boot. Returns whether it did not before."""
     save_proxies(config.data_dir)
     changed = unit.set_enabled(True)
@@ -266,7 +264,7 @@ def enable_unit(config: Config, say: Callable[[str], None], unit: systemd.Unit) 
     return changed
 
 
-def start_unit(config: Config, say: Callable[[str], None], unit: systemd.Unit) -> None:
+def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
     """Let systemd run the supervisor, and wait until the cluster serves. Raises Refusal.
 
     If the supervisor ends, the unit is stopped: systemd would otherwise retry a start that the user saw fail.
@@ -301,7 +299,7 @@ def units_of(directory: str) -> set[systemd.Unit]:
     return {unit for unit in found if unit is not None}
 
 
-def disable_units(directory: str, say: Callable[[str], None]) -> None:
+def disable_units(directory: str, say: Say) -> None:
     """Keep the cluster from starting at boot."""
     for unit in units_of(directory):
         if unit.set_enabled(False):
@@ -323,7 +321,7 @@ def hear(reader: int, config: Config) -> bool:
     return True
 
 
-def down(config: Config, say: Callable[[str], None]) -> None:
+def down(config: Config, say: Say) -> None:
     """Stop the servers, then remove the pods and the node's network. Idempotent."""
     from knarr.cluster.supervision import node_netns
 
@@ -338,7 +336,7 @@ def down(config: Config, say: Callable[[str], None]) -> None:
             end_node(config, node, say)
 
 
-def end_servers(config: Config, say: Callable[[str], None]) -> None:
+def end_servers(config: Config, say: Say) -> None:
     """Stop the supervisor and the roles, including those left by an earlier supervisor, recorded or not."""
     supervisor = supervisor_of(config)
     supervisors = [*([supervisor] if supervisor else []), *called("up", config.data_dir)]
@@ -365,7 +363,7 @@ def end_servers(config: Config, say: Callable[[str], None]) -> None:
     config.paths.state.unlink(missing_ok=True)
 
 
-def end_node(config: Config, node: int | None, say: Callable[[str], None]) -> None:
+def end_node(config: Config, node: int | None, say: Say) -> None:
     """Remove the pods and finally the network, which marks their network namespace. node: a descriptor of that
     namespace."""
     from knarr.agent import AgentError, remove_node
@@ -386,7 +384,7 @@ def end_node(config: Config, node: int | None, say: Callable[[str], None]) -> No
     say("pods, their network and mounts are removed")
 
 
-def down_lost(directory: str, say: Callable[[str], None]) -> bool:
+def down_lost(directory: str, say: Say) -> bool:
     """Remove what is left of a cluster whose data directory was deleted while it was running. Returns False if there is
     nothing of it in this network namespace."""
     from knarr.agent import end_lost_node
@@ -412,20 +410,6 @@ def down_lost(directory: str, say: Callable[[str], None]) -> bool:
         paths.data_dir.rmdir()
     say(f"removed what was left of the cluster in {directory}")
     return True
-
-
-def status(config: Config) -> dict[str, Any]:
-    """An alias of `status.status`."""
-    from knarr.cluster.status.host_status import status
-
-    return status(config)
-
-
-def problem(found: dict[str, Any]) -> Refusal | None:
-    """An alias of `status.problem`."""
-    from knarr.cluster.status.host_status import problem
-
-    return problem(found)
 
 
 def say_on_stderr(text: str) -> None:

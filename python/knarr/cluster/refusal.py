@@ -5,6 +5,15 @@ from __future__ import annotations
 import errno
 import os
 
+JOIN_AGAIN = (
+    "run `knarr join` again, with the command that `knarr token create --print-join-command` prints on a master;"
+    " volumes stay"
+)
+JOIN_AS_MASTER = (
+    "run `knarr join --master`, with the command that `knarr token create --master --print-join-command` prints on a"
+    " working master; volumes stay"
+)
+
 
 class Refusal(Exception):
     """An error that the user can fix.

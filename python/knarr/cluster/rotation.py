@@ -14,10 +14,9 @@ from fnmatch import fnmatchcase
 from urllib.parse import urlencode
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
-from knarr.cluster.api.admin_client import call, failing_as, failing_tasks
+from knarr.cluster.api.admin_client import call, failing_as, failing_tasks, group, require_master
 from knarr.cluster.config import Config
 from knarr.cluster.hosts import tokens
-from knarr.cluster.hosts.membership import group
 from knarr.cluster.pki import keyring, rotation_state
 from knarr.cluster.pki.prepare import alone
 from knarr.cluster.pki.rotation_state import (
@@ -36,7 +35,7 @@ from knarr.cluster.pki.rotation_state import (
 )
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
-from knarr.cluster.waiting import wait_until
+from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import key_id_of_secret
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object
@@ -55,7 +54,6 @@ OUTCOMES = {
     RETIRED: "the old keys are no longer accepted",
 }
 BEHIND = "start the host, remove it with `knarr host remove NAME`, or leave out a node or an object with --skip NAME"
-Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,8 +80,7 @@ class Published:
 
 def published(config: Config) -> Published:
     """Raises ApiError, Refusal."""
-    if not config.master:
-        raise Refusal("this host is a node, not a master", "run it on a master")
+    require_master(config)
     pki = config.paths.pki
     own = rotation_state.own(pki)  # first, so that it cannot be newer by chance
     try:

@@ -10,7 +10,7 @@ import dataclasses
 import json
 import os
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
@@ -23,8 +23,7 @@ from knarr.cluster.settings import audit, config_file, declarations, log_config,
 from knarr.cluster.settings.config_file import ConfigFile
 from knarr.cluster.settings.setting import describe, flag_of
 from knarr.cluster.settings.validation import checked
-
-Say = Callable[[str], None]
+from knarr.cluster.waiting import Say
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dataclasses
 import secrets
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -23,8 +23,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_settings
 from knarr.cluster.settings.validation import checked
 from knarr.cluster.supervision.supervisor import role_of, supervisor_of
-
-Say = Callable[[str], None]
+from knarr.cluster.waiting import Say
 
 
 def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:

@@ -11,8 +11,7 @@ from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import Record
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
-from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 
 REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"
 RESCUED = "rescued"  # an empty file in the store's directory: its snapshot was written from memory, and lacks nothing

@@ -12,10 +12,10 @@ POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.02, 2.0
 POLL_SHARE = 0.03  # of the time waited so far: a short wait ends promptly, and a long one does not load a slow host
 REPORT_SECONDS = 15.0
 
+Say = Callable[[str], None]  # Prints one line of progress.
 
-def wait_until(
-    what: str, pending: Callable[[], str], deadline: Deadline, hint: str, say: Callable[[str], None] | None = None
-) -> None:
+
+def wait_until(what: str, pending: Callable[[], str], deadline: Deadline, hint: str, say: Say | None = None) -> None:
     """Call `pending` until it returns "". Any other result is the cause of the delay.
 
     what: completes "waiting for ...". say: is told the cause from time to time. Raises Refusal at the deadline.

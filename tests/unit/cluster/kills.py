@@ -17,6 +17,7 @@ from pathlib import Path
 from knarr import _core
 from knarr.cluster.backup import backup_state, backups, snapshots
 from knarr.cluster.config import Config, load, remembered
+from knarr.cluster.hosts.restore import restore_snapshot
 
 ABOUT = {"cluster": "1", "taken": "2026-01-01T00:00:00Z", "by": "a", "settings": {}}
 
@@ -63,7 +64,7 @@ def kill_restores(config: Config) -> int:
     file, target = Path(backups.make(config).path), config.paths.data_dir.with_name("restored")
 
     def restore() -> None:
-        snapshots.restore(str(target), file, {"node_name": "b", "node_ip": "127.0.0.1"}, lambda _text: None)
+        restore_snapshot(str(target), file, {"node_name": "b", "node_ip": "127.0.0.1"}, lambda _text: None)
 
     step = 0
     while is_killed(restore, step):

@@ -15,6 +15,7 @@ from knarr import _core
 from knarr.cluster.backup import backup_state, backup_timer, backups, snapshot_file, snapshots
 from knarr.cluster.backup.backup_state import Backup, State
 from knarr.cluster.config import Config, load, settle, write_private
+from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.status import backup_status
@@ -50,7 +51,7 @@ def config(tmp_path: Path, store_file: Path, monkeypatch: pytest.MonkeyPatch) ->
 
 
 def restore(file: Path, directory: Path, *identities: bytes, **given) -> Config:
-    snapshots.restore(str(directory), file, HOST | given, print, identities)
+    restore_snapshot(str(directory), file, HOST | given, print, identities)
     return load(str(directory))
 
 

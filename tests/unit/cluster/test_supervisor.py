@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
 from knarr.cli.verbs import status
-from knarr.cluster import lifecycle
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.status import host_status
 from knarr.cluster.supervision import failures, supervisor, systemd
 from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.waiting import wait_until
@@ -118,8 +118,8 @@ def test_status_reports_the_conditions_of_the_node(
     bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps({"status": {"conditions": conditions}}).encode()}
     monkeypatch.setattr(admin_client, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
     host_certificates.ensure(running.config)
-    found = lifecycle.status(running.config)
-    problem = lifecycle.problem(found)
+    found = host_status.status(running.config)
+    problem = host_status.problem(found)
     assert (problem and problem.message) == expected
     assert ("images: disk full" in status.text(found)) == (failing == "True")
 
@@ -136,7 +136,7 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
     server.process.end(10)
     while server.restarts < 2:
         running.turn()
-    problem = lifecycle.problem(lifecycle.status(running.config))
+    problem = host_status.problem(host_status.status(running.config))
     assert (problem.message, problem.hint) == ("server cannot start: it was removed", "join")
     (tmp_path / "broken").unlink()
     while not server.ready:

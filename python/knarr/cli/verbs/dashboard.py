@@ -36,7 +36,7 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
 
 def _connection(kubeconfig: str | None, context_name: str) -> Connection:
     """As for kubectl's commands, a user without a kubeconfig gets that of the cluster on this host."""
-    from knarr.cli.main import local_kubeconfig
+    from knarr.cli.client_setup import local_kubeconfig
     from knarr.client.kubeconfig import NoKubeconfigError, connect
 
     try:

@@ -8,6 +8,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
+from knarr.cluster.api import admin_client
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
 from knarr.cluster.settings.parsing import parse_address
@@ -23,7 +24,7 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def list_(data_dir: str | None, output: str | None) -> None:
     """List the masters."""
-    found = membership.group(load(data_dir))
+    found = admin_client.group(load(data_dir))
     members = found["members"]
     if output == "json":
         click.echo(json.dumps(members, indent=1))

@@ -14,6 +14,7 @@ from knarr.cluster import lifecycle
 from knarr.cluster.backup import backup_locations, backups, snapshots
 from knarr.cluster.backup.snapshot_file import identities_in
 from knarr.cluster.config import is_given, load, remembered
+from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import declarations
@@ -85,7 +86,7 @@ def restore(data_dir: str | None, file: str, identity: Path | None, **given: Any
     identities = identities_in(identity)
     s3 = {**remembered(request.data_dir), **request.values}
     with request.locating_errors(), backup_locations.local_file(file, s3) as local:
-        snapshots.restore(request.data_dir, local, request.values, lifecycle.say_on_stderr, identities)
+        restore_snapshot(request.data_dir, local, request.values, lifecycle.say_on_stderr, identities)
 
 
 @command.command()

@@ -30,7 +30,7 @@ def command(
     import gc
     import json
 
-    from knarr.cli.main import local_kubeconfig, write_utf8
+    from knarr.cli.client_setup import local_kubeconfig, write_utf8
     from knarr.cli.role import COLLECT_AFTER
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError

@@ -14,12 +14,12 @@ from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.api.masters import known
 from knarr.cluster.config import Config
-from knarr.cluster.pki.repair_hints import JOIN_AGAIN as JOIN_AGAIN
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 
 T = TypeVar("T")
 SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
 LAST_SERVER_SECONDS_MAX = 60.0
+MEMBERS = "/knarr/v1/members"
 NO_NODE = "its Node does not exist"
 PRESSURES = ("DiskPressure", "MemoryPressure", "PIDPressure")
 REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
@@ -159,3 +159,15 @@ def failing_tasks(conditions: dict[str, dict[str, str]]) -> str:
     """The agent's background tasks that are failing, each with its error; "" if there are none."""
     failing = conditions.get("TasksFailing", {})
     return failing.get("message") or "unknown" if failing.get("status") == "True" else ""
+
+
+def require_master(config: Config) -> None:
+    if not config.master:
+        raise Refusal("this host is a node, not a master", "run it on a master")
+
+
+def group(config: Config) -> dict[str, Any]:
+    """The cluster's id, members, state and metrics, from this host's server. Raises Refusal."""
+    require_master(config)
+    with failing_as("cannot list the members"):
+        return call(config, "GET", MEMBERS)

@@ -1,1 +1,1 @@
-"""Snapshots of the cluster: their format, schedule and locations, and the restore."""
+"""Snapshots of the cluster: their format, schedule and locations."""

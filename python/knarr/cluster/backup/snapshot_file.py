@@ -144,3 +144,14 @@ def _copy(content: IO[bytes], to: Path | None) -> str:
 def _sums(digests: Mapping[str, str]) -> bytes:
     """In the format of sha256sum."""
     return "".join(f"{digests[name]}  {name}\n" for name in sorted(digests)).encode(errors="replace")
+
+
+def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> str:
+    """Returns the new group's id. Raises Refusal."""
+    from knarr import _core
+
+    try:
+        return _core.Store.restore(store, data, name, address, skipped_revisions)
+    except OSError as cause:
+        hint = "check that the file is complete and that there is enough space"
+        raise Refusal(f"{file} cannot be restored: {cause}", hint) from None

@@ -18,13 +18,10 @@ from typing import Any
 
 from knarr.cluster import encryption
 from knarr.cluster.api import masters
-from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.api.admin_client import call, failing_as, group, require_master
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents, create_store
 from knarr.cluster.config import Config
-from knarr.cluster.hosts.membership import group
-from knarr.cluster.hosts.restore import create_store
-from knarr.cluster.hosts.restore import restore as restore
 from knarr.cluster.pki.prepare import alone
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.settings import backup_settings, security
@@ -53,8 +50,7 @@ def save(config: Config, file: Path) -> dict[str, Any]:
 @contextmanager
 def working(config: Config) -> Iterator[None]:
     """Only one process saves at a time, so it can delete what a killed one has left. Raises Refusal, OSError."""
-    if not config.master:
-        raise Refusal("this host is a node, not a master", "run it on a master")
+    require_master(config)
     scratch = config.paths.snapshot_scratch
 
     def clean() -> None:

@@ -25,9 +25,9 @@ from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_volumes
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.supervision.supervisor import supervisor_of
+from knarr.cluster.waiting import Say
 from knarr.kits import tree
 
-Say = Callable[[str], None]
 API_SECONDS_MAX = 5.0  # a broken cluster is a common reason to delete one
 MEASURED_FILES_MAX = 20_000  # of one volume, so that the list comes at once
 HOSTS_LISTED_MAX = 20

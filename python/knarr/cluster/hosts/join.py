@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import dataclasses
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -29,8 +29,7 @@ from knarr.cluster.hosts.tokens import TOKEN
 from knarr.cluster.pki.prepare import make_data_dir, undo
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, log_config, security
-
-Say = Callable[[str], None]
+from knarr.cluster.waiting import Say
 
 
 def join(

@@ -10,7 +10,7 @@ import asyncio
 import base64
 import dataclasses
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Any
@@ -29,7 +29,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SHARED
 from knarr.cluster.settings.setting import describe
-from knarr.cluster.waiting import wait_until
+from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.crypto.pem import blocks
 from knarr.kits.deadline import Deadline
 
@@ -37,7 +37,6 @@ CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; cert
 RESPONSE_SECONDS_MAX = 60.0
 BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
 SHARED_DEFAULTS = {name: DEFAULTS[name] for name in SHARED}  # an older master does not send the settings that it lacks
-Say = Callable[[str], None]
 NO_RESPONSE = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
 ANOTHER = (
     "on a master, run `knarr token create --print-join-command`, with --master for a master,"

@@ -13,31 +13,22 @@ from knarr.client.drain import Options, cordon, evict, has_ended, verdict
 from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import address, lifecycle, startup, store_guard
 from knarr.cluster.api import group_record
-from knarr.cluster.api.admin_client import call, failing_as, with_master
+from knarr.cluster.api.admin_client import MEMBERS, call, failing_as, group, with_master
 from knarr.cluster.api.masters import api_address, known, remember
 from knarr.cluster.config import Config, bracketed
 from knarr.cluster.hosts import deletion
 from knarr.cluster.pki.rotation_state import value_in
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
-from knarr.cluster.waiting import wait_until
+from knarr.cluster.waiting import Say, wait_until
 from knarr.kits.deadline import Deadline
 
-MEMBERS, LEAVE = "/knarr/v1/members", "/knarr/v1/leave"
+LEAVE = "/knarr/v1/leave"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
 DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
 DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
-Say = Callable[[str], None]
-
-
-def group(config: Config) -> dict[str, Any]:
-    """The cluster's id, members, state and metrics, from this host's server. Raises Refusal."""
-    if not config.master:
-        raise Refusal("this host is a node, not a master", "run it on a master")
-    with failing_as("cannot list the members"):
-        return call(config, "GET", MEMBERS)
 
 
 def would_hear(standing: dict[str, Any], member: dict[str, Any]) -> bool:

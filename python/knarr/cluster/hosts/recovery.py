@@ -2,22 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from knarr.client.errors import ApiError
 from knarr.cluster import lifecycle, store_guard
 from knarr.cluster.api import group_record, masters, peers
-from knarr.cluster.api.admin_client import call_at
+from knarr.cluster.api.admin_client import MEMBERS, call_at
 from knarr.cluster.api.group_record import Record
 from knarr.cluster.api.peers import Peer
 from knarr.cluster.config import Config
-from knarr.cluster.hosts.membership import MEMBERS
 from knarr.cluster.pki.key_file import check_key_file
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import master_status
 from knarr.cluster.supervision.failures import forget_refusal
-
-Say = Callable[[str], None]
+from knarr.cluster.waiting import Say
 
 
 def recover(config: Config, say: Say) -> None:

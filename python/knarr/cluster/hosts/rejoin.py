@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -13,7 +13,7 @@ from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.kubeconfig import ConfigError, Connection, load_kubeconfig
 from knarr.cluster import lifecycle, startup, store_guard
 from knarr.cluster.api import group_record, masters, peers
-from knarr.cluster.api.admin_client import call_at, send
+from knarr.cluster.api.admin_client import MEMBERS, call_at, send
 from knarr.cluster.api.group_record import Record
 from knarr.cluster.config import Config, settle, with_defaults
 from knarr.cluster.hosts import store_replacement
@@ -28,18 +28,17 @@ from knarr.cluster.hosts.join_request import (
     save,
     trusted,
 )
-from knarr.cluster.hosts.membership import MEMBERS, original_address
+from knarr.cluster.hosts.membership import original_address
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.credentials import certificate_problem
 from knarr.cluster.pki.key_file import key_file_problem
-from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.security import with_files_read
 from knarr.cluster.settings.validation import checked
 from knarr.cluster.supervision.supervisor import STOP_SECONDS_MAX, role_of, supervisor_of
+from knarr.cluster.waiting import Say
 
-Say = Callable[[str], None]
 FOR_MASTERS = (
     *("kubeconfig", "tls_san", "control_plane_only", "scheduler_config", "encryption_provider_config"),
     *(each.field for each in SECURITY),

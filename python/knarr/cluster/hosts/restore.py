@@ -9,14 +9,14 @@ import json
 import os
 import shutil
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
 from knarr.cluster import encryption, startup
 from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents, create_store
 from knarr.cluster.config import (
     Config,
     is_given,
@@ -37,16 +37,16 @@ from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.validation import checked
 from knarr.cluster.status import master_status
 from knarr.cluster.supervision.supervisor import locked, role_of
+from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time
 
 # A restored store continues at a revision that the lost one cannot have reached.
 SKIPPED_REVISIONS = 10**9
 SKIPPED_REVISIONS_PER_SECOND = 100_000
-Say = Callable[[str], None]
 
 
-def restore(
+def restore_snapshot(
     data_dir: str | None, file: Path, given: Mapping[str, Any], say: Say, identities: Sequence[bytes] = ()
 ) -> None:
     """An interrupted call can be repeated. Raises Refusal, OSError."""
@@ -131,17 +131,6 @@ def unpack(config: Config, file: Path, identities: Sequence[bytes], contents: Co
     age_seconds = max(0, time.time() - parse_time(contents.about["taken"]).timestamp())
     skipped = SKIPPED_REVISIONS + int(age_seconds) * SKIPPED_REVISIONS_PER_SECOND
     return create_store(file, scratch / "store", scratch / "data", config.node_name, config.member_address, skipped)
-
-
-def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> str:
-    """Returns the new group's id. Raises Refusal."""
-    from knarr import _core
-
-    try:
-        return _core.Store.restore(store, data, name, address, skipped_revisions)
-    except OSError as cause:
-        hint = "check that the file is complete and that there is enough space"
-        raise Refusal(f"{file} cannot be restored: {cause}", hint) from None
 
 
 def restored_settings(directory: str, contents: Contents, given: Mapping[str, Any]) -> tuple[Config, dict[str, bytes]]:

@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from knarr.cluster.config import Config
 from knarr.cluster.pki import keyring, rotation_state
 from knarr.cluster.pki.authorities import read_certificate, read_key
-from knarr.cluster.pki.repair_hints import JOIN_AGAIN, RENEW, for_file
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.pki.repair_hints import RENEW, for_file
+from knarr.cluster.refusal import JOIN_AGAIN, Refusal, refused_by_machine
 from knarr.kits.crypto.certificates import authority_of, is_issued_by
 
 NODE_FILES = ("agent", "kubelet", "proxy")

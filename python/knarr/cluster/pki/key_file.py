@@ -7,8 +7,7 @@ from contextlib import contextmanager
 
 from knarr.cluster.api import masters
 from knarr.cluster.config import Config
-from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.files import encryption_file
 from knarr.files.encryption_file import KeyFile
 from knarr.files.kube_file import KubeFileError

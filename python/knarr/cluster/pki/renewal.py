@@ -15,8 +15,7 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
 from knarr.cluster.pki.prepare import alone
-from knarr.cluster.pki.repair_hints import JOIN_AGAIN
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.kits.crypto.certificates import LEAF_DAYS, host_of, is_issued_by, request
 
 

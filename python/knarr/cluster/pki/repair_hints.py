@@ -7,15 +7,8 @@ from pathlib import Path
 from knarr.cluster.api import masters
 from knarr.cluster.config import load, remembered
 from knarr.cluster.paths import Paths
+from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER
 
-JOIN_AGAIN = (
-    "run `knarr join` again, with the command that `knarr token create --print-join-command` prints on a master;"
-    " volumes stay"
-)
-JOIN_AS_MASTER = (
-    "run `knarr join --master`, with the command that `knarr token create --master --print-join-command` prints on a"
-    " working master; volumes stay"
-)
 RENEW = "run `knarr certs renew`"
 RESTORE = (
     "restore it from a copy. Every backup has the keys too: run `knarr down`, then `knarr snapshot restore FILE`,"

@@ -18,9 +18,8 @@ from typing import TYPE_CHECKING
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.prepare import alone
-from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.errors import NotFound
 
 if TYPE_CHECKING:

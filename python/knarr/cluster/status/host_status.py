@@ -11,9 +11,9 @@ from typing import Any
 from knarr.cluster import address, encryption, startup, store_guard
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
-from knarr.cluster.pki import credentials, host_certificates, key_file, repair_hints, rotation_state
+from knarr.cluster.pki import credentials, host_certificates, key_file, rotation_state
 from knarr.cluster.pod_ranges import shortage
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
 from knarr.cluster.supervision import failures
@@ -142,9 +142,7 @@ def _process_problem(found: dict[str, Any]) -> Refusal | None:
     if len(down) == len(found["roles"]):
         return Refusal("nothing is running here", START)
     if found.get("rejected"):
-        return Refusal(
-            admin_client.REJECTED, repair_hints.JOIN_AS_MASTER if found["role"] == "master" else repair_hints.JOIN_AGAIN
-        )
+        return Refusal(admin_client.REJECTED, JOIN_AS_MASTER if found["role"] == "master" else JOIN_AGAIN)
     if down:
         hint = START if "supervisor" in down else f"see {found['dataDir']}/logs"
         return Refusal(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running", hint)
@@ -169,7 +167,7 @@ def _api_problem(found: dict[str, Any]) -> Refusal | None:
     why = found.get("why", "/readyz is not ok")
     if found["role"] == "master":
         return Refusal(f"the API server is not ready: {why}", f"see {found['dataDir']}/logs/server.log")
-    hint = f"run `knarr status` on a master. If the masters have new addresses, {repair_hints.JOIN_AGAIN}"
+    hint = f"run `knarr status` on a master. If the masters have new addresses, {JOIN_AGAIN}"
     return Refusal(f"no master responds: {why}", hint)
 
 

@@ -13,8 +13,7 @@ from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
 from knarr.cluster.api import admin_client, group_record, masters, peers
 from knarr.cluster.config import Config
-from knarr.cluster.pki import repair_hints
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 
 PATH: Final = "/knarr/v1/masters"
 CLOCK_SECONDS_MAX: Final = 60.0  # as at a join
@@ -58,7 +57,7 @@ def group_problem(config: Config) -> Refusal | None:
         return None
     return Refusal(
         f"no master of this node's {record.group} responds; the one at {found[0].address} is of an earlier group",
-        f"start the master that was recovered or restored last. Only if it is lost for good, {repair_hints.JOIN_AGAIN}",
+        f"start the master that was recovered or restored last. Only if it is lost for good, {JOIN_AGAIN}",
     )
 
 

@@ -8,8 +8,7 @@ from functools import partial
 
 from knarr.cluster.api.admin_client import REJECTED, node_conditions, why_not_ready, why_unavailable
 from knarr.cluster.config import Config
-from knarr.cluster.pki.repair_hints import JOIN_AGAIN, JOIN_AS_MASTER
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.supervision.failures import last_words, saved_refusals
 from knarr.cluster.supervision.supervisor import containerd_of, read_state, role_of
 from knarr.cluster.waiting import wait_until

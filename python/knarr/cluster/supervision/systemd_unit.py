@@ -10,17 +10,11 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from knarr.cluster.config import Config, write_private
-from knarr.cluster.supervision.supervisor import command
+from knarr.cluster.config import write_private
 
 PACKAGED_UNIT = Path(__file__).parents[1] / "knarr.service"
 PACKAGED_PROGRAM, PACKAGED_DATA_DIR = "/usr/bin/knarr", "/var/lib/knarr"
 PROXY_VARIABLES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY", "http_proxy", "https_proxy", "no_proxy")
-
-
-def text(config: Config) -> str:
-    """The unit of a cluster, for this installation."""
-    return render(command(), config.data_dir)
 
 
 def render(program: Sequence[str], data_dir: str) -> str:

@@ -1,0 +1,23 @@
+"""Prepares the commands that are clients of a cluster: kubectl's, `why` and `dashboard`."""
+
+import io
+import sys
+from pathlib import Path
+
+
+def local_kubeconfig() -> Path:
+    """That of the cluster in the default data directory."""
+    from knarr.cluster.config import resolved
+    from knarr.cluster.refusal import Refusal
+
+    try:
+        return Path(resolved(None)) / "admin.conf"
+    except Refusal as refusal:
+        sys.exit(refusal.text())
+
+
+def write_utf8() -> None:
+    """Like kubectl, whatever the locale. Bytes of an argument that are not UTF-8 are written unchanged."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="surrogateescape")
