@@ -353,7 +353,7 @@ def test_a_role_that_dies_later_never_ends_the_others(own: Cluster) -> None:
 
         eventually(taken, step=0.002)
         holder.listen()
-        eventually(lambda: "agent cannot start" in (own.data_dir / "logs" / "supervisor.log").read_text())
+        eventually(lambda: "cannot start role=agent" in (own.data_dir / "logs" / "supervisor.log").read_text())
         assert own.pid("server") == server and own.http("GET", "/readyz") == (200, "ok")
     eventually(lambda: own.status()["roles"]["agent"]["running"] and own.status()["node"]["ready"])
     assert own.pid("server") == server

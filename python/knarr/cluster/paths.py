@@ -102,6 +102,10 @@ class Paths:
         return self.run / "state.json"
 
     @property
+    def log_level(self) -> Path:
+        return self.run / "log-level"
+
+    @property
     def controllers_metrics(self) -> Path:
         """The socket from which the server reads the controllers' metrics."""
         return self.run / "controllers.sock"

@@ -9,7 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cli.role import as_role
 from knarr.cluster.config import load
-from knarr.cluster.supervision import notify
+from knarr.cluster.supervision import log_level, notify
 
 
 @click.command()
@@ -22,6 +22,8 @@ def command(data_dir: str | None) -> None:
 
         import_module("knarr.agent.main")
         notify.wait_for_server()
-        agent.for_cluster(load(data_dir))
+        config = load(data_dir)
+        log_level.follow(config)
+        agent.for_cluster(config)
 
     as_role("agent", start)

@@ -7,7 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cli.role import as_role
 from knarr.cluster.config import load
-from knarr.cluster.supervision import notify
+from knarr.cluster.supervision import log_level, notify
 
 
 @click.command()
@@ -28,6 +28,8 @@ def command(data_dir: str | None, kubeconfig: str | None, root_ca: str | None) -
         else:
             load_controllers()
             notify.wait_for_server()
-            controllers.for_cluster(load(data_dir))
+            config = load(data_dir)
+            log_level.follow(config)
+            controllers.for_cluster(config)
 
     as_role("controllers", start)

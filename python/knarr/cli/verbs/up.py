@@ -10,6 +10,7 @@ from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import settle
 from knarr.cluster.supervision.supervisor import supervisor_of
+from knarr.kits.log_format import log_to_stderr
 
 
 @click.command()
@@ -38,4 +39,5 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
             lifecycle.kill_supervisor(config)
         lifecycle.up_detached(config, lifecycle.say_on_stderr)
         return
+    log_to_stderr()
     lifecycle.up(config, lifecycle.say_on_stderr, take_over)

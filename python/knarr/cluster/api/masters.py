@@ -110,7 +110,7 @@ async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]],
             members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
             heard(remember(config, [*masters, *members], is_complete=bool(members)), masters)
         except OSError as error:
-            log.warning("the list of masters could not be saved: error=%s", error)
+            log.warning("the list of masters could not be saved", extra={"error": str(error)})
             heard(masters, masters)
 
     async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:

@@ -80,7 +80,7 @@ def for_cluster(config: Config) -> None:
             try:
                 kubeconfig.write_admin(config)
             except (Refusal, OSError) as error:
-                log.warning("the kubeconfig could not be written: error=%s", error)
+                log.warning("the kubeconfig could not be written", extra={"error": str(error)})
 
     async def follow_masters(_companion: Companion) -> None:
         await masters.follow(config, heard)

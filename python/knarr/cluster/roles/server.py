@@ -24,7 +24,7 @@ from knarr.cluster.roles import key_followers, master_node, service_range
 from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
 from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
-from knarr.cluster.supervision import notify
+from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.supervisor import role_of
 from knarr.errors import OpenError
 
@@ -49,6 +49,9 @@ def run(config: Config) -> None:
     store_settings.refuse(config)
     store_guard.check(config)
     prepare(config)
+    if not notify.awaited():  # Without a supervisor, this is the start of the host.
+        paths.log_level.unlink(missing_ok=True)
+    log_level.follow(config)
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda _number, _frame: stop.set())
@@ -58,6 +61,7 @@ def run(config: Config) -> None:
         is_rotating_keys=lambda: rotation_state.is_switching(paths.pki),
         group=lambda: watch.group(),
         on_peer_group=lambda group: watch.on_peer_group(group),
+        set_log_level=lambda level: log_level.override(config, level),
     )
     options = server_options(config, hooks)
     try:

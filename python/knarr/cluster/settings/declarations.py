@@ -13,6 +13,7 @@ from knarr.cluster.address import bracketed
 from knarr.cluster.paths import Paths, write_private
 from knarr.cluster.settings import node_settings, parsing, registration
 from knarr.cluster.settings.setting import Setting, flag_of, setting, settings_of
+from knarr.kits.log_format import LEVELS
 
 FORMAT = 1  # Raise it when an older release could not work with the data directory.
 NODE_PREFIX = 24
@@ -303,6 +304,7 @@ class Config:
     cni_bin_dir: str | None = setting(
         "path", "DIR", "The directory of the CNI plugins.  [default: search the usual ones]", default=None
     )
+    log_level: str = setting("text", None, "How much knarr's own processes log.", default="info", choices=tuple(LEVELS))
     logs_collect: bool = setting(
         "switch", None, "Keep logs on this node, also of pods that are gone.  [default: on]", default=True
     )

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import fcntl
 import json
+import logging
 import os
 import select
 import signal
@@ -34,8 +35,9 @@ from typing import Any
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.supervision import failures, host_watch, notify, systemd
+from knarr.cluster.supervision import failures, host_watch, log_level, notify, systemd
 from knarr.cluster.supervision.failures import last_words
+from knarr.kits import log_format
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.log_files import trim
 from knarr.kits.system.paths import socket_dir
@@ -52,6 +54,7 @@ STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
 RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
 RENEWAL_RETRY_SECONDS = 60.0
 RENEWAL_SECONDS_MAX = 600.0  # a check that takes longer is stuck
+log = logging.getLogger("knarr.supervisor")
 
 
 @dataclass(slots=True)
@@ -98,6 +101,8 @@ class Supervisor:
     def run(self) -> None:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
         self.take_lock()
+        self.config.paths.log_level.unlink(missing_ok=True)
+        log_format.set_level(self.config.log_level)
         self.watch_signals()
         failures.forget_refusal(self.config, failures.UP)
         try:
@@ -167,7 +172,7 @@ class Supervisor:
             unit.stop_before_containers()
             systemd.move_here(containerd_and_shims(self.config))
         except (OSError, Refusal) as cause:
-            report(f"pods may not get their grace period at shutdown: {cause}")
+            log.warning("pods may not get their grace period at shutdown", extra={"error": str(cause)})
 
     def start_in_order(self) -> None:
         """The others need the server, so they are held until it serves."""
@@ -199,7 +204,7 @@ class Supervisor:
         if not jump and not has_moved:
             return
         if jump:
-            report(f"the clock has jumped by {jump:+.0f} s, restarting the roles")
+            log.warning("the clock has jumped, restarting the roles", extra={"seconds": round(jump)})
         self.stop_renewal()
         self.stop_roles()
         if jump and self.config.master:  # the server would refuse a CA that is not valid at the new time
@@ -223,9 +228,9 @@ class Supervisor:
             self.stop_renewal()  # it holds the directory's lock, and has the old address
             before, self.config = self.config, host_watch.move(self.config, node_ip)
         except (Refusal, OSError) as cause:
-            report(f"cannot move to a new address, and will try again: {cause}")
+            log.warning("cannot move to a new address, and will try again", extra={"error": str(cause)})
             return False
-        report(f"the address has changed from {before.node_ip} to {node_ip}, restarting the roles")
+        log.warning("the address has changed, restarting the roles", extra={"old": before.node_ip, "new": node_ip})
         return True
 
     def start(self, role: Role) -> None:
@@ -235,12 +240,12 @@ class Supervisor:
         is_held = self.holding and role.name != "server"
         environment = os.environ | {notify.VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
         try:
-            with open(paths.log(role.name), "ab", opener=private) as log:
+            with open(paths.log(role.name), "ab", opener=private) as log_file:
                 role.child = subprocess.Popen(
                     [*command(), role.name, "--data-dir", self.config.data_dir],
                     stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
+                    stdout=log_file,
+                    stderr=log_file,
                     env=environment,
                     pass_fds=(writer,),
                     start_new_session=True,
@@ -272,7 +277,7 @@ class Supervisor:
         except OSError as cause:
             if not self.announced:
                 raise
-            report(f"{role.name} cannot be started: {cause}")
+            log.error("a role cannot start", extra={"role": role.name, "error": str(cause)})
             role.restart_at = time.monotonic() + BACKOFF_SECONDS_MAX
 
     def turn(self) -> None:
@@ -286,7 +291,9 @@ class Supervisor:
                     poll.register(descriptor, select.POLLIN)
         if self.wake:
             poll.register(self.wake[0], select.POLLIN)
-        for descriptor, _ in poll.poll(self.milliseconds_to_next()):
+        events = poll.poll(self.milliseconds_to_next())
+        log_format.set_level(log_level.read(self.config))
+        for descriptor, _ in events:
             if self.wake and descriptor == self.wake[0]:
                 os.read(descriptor, 512)
                 continue
@@ -314,11 +321,11 @@ class Supervisor:
         waiting for masters, which can come back at any time."""
         if role.ready or role.deadline is None or not role.deadline.expired():
             return
-        log = self.config.paths.log(role.name)
-        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_words(log)}"
+        log_file = self.config.paths.log(role.name)
+        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_words(log_file)}"
         if role.name == "server" and not self.announced:
-            self.failed(role, Refusal(message, f"see {log}"))
-        report(message)
+            self.failed(role, Refusal(message, f"see {log_file}"))
+        log.warning("a role's start has stalled", extra={"role": role.name, "error": message})
         failures.forget_refusal(self.config, role.name)  # it has come further than that
         self.begin_deadline(role)
 
@@ -333,7 +340,7 @@ class Supervisor:
             code, self.renewal = self.renewal.wait(), None
             self.renewal_at = now + (RENEWAL_RETRY_SECONDS if code else RENEWAL_SECONDS)
             if code:
-                self.renewal_failed(f"the check of the certificates failed with status {code}, and will be repeated")
+                self.renewal_failed(f"exit status {code}")
         if now < self.renewal_at:
             return
         self.renewal_at = now + RENEWAL_SECONDS_MAX
@@ -341,11 +348,11 @@ class Supervisor:
         try:
             self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         except OSError as cause:
-            self.renewal_failed(f"cannot check the certificates: {cause}")
+            self.renewal_failed(str(cause))
 
-    def renewal_failed(self, message: str) -> None:
+    def renewal_failed(self, error: str) -> None:
         """The agent shows the count in its metrics."""
-        report(message)
+        log.warning("the check of the certificates failed, and will be repeated", extra={"error": error})
         self.renewal_failures += 1
         with suppress(OSError):  # the disk may be full
             write_private(self.config.paths.renewal_failures, b"%d" % self.renewal_failures)
@@ -387,7 +394,7 @@ class Supervisor:
         if message.get("refused"):
             role.refused = True
             self.failed(role, Refusal(message["refused"], message.get("hint", "")))
-            report(f"{role.name} cannot start: {message['refused']}")
+            log.error("a role cannot start", extra={"role": role.name, "error": message["refused"]})
             return
         role.ready = bool(message.get("ready"))
         if role.ready:
@@ -409,17 +416,17 @@ class Supervisor:
         self.forget(role)
         if self.stopping:
             return
-        log = self.config.paths.log(role.name)
+        log_file = self.config.paths.log(role.name)
         if not self.announced and role.restarts + 1 >= START_TRIES_MAX:
-            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_words(log)}"
-            self.failed(role, Refusal(message, f"see {log}"))
+            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_words(log_file)}"
+            self.failed(role, Refusal(message, f"see {log_file}"))
         elif self.announced and has_crashed:
-            self.failed(role, Refusal(f"it ended before it was ready: {last_words(log)}", f"see {log}"))
+            self.failed(role, Refusal(f"it ended before it was ready: {last_words(log_file)}", f"see {log_file}"))
         ran = time.monotonic() - role.started_at
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
-        report(f"{role.name} ended, restarting it (see {log})")
+        log.warning("a role ended, restarting it", extra={"role": role.name, "log": log_file})
 
     def forget(self, role: Role) -> None:
         for descriptor in (role.pidfd, role.notify):
@@ -464,12 +471,12 @@ class Supervisor:
             if agent is None or not systemd.shutting_down():
                 return
         except Refusal as refusal:
-            report(f"leaving the pods running: {refusal.message}")
+            log.warning("leaving the pods running", extra={"error": refusal.message})
             return
-        report("the machine is shutting down, stopping the pods")
+        log.info("the machine is shutting down, stopping the pods")
         agent.signal(SHUTDOWN_SIGNAL)
         if not agent.wait(SHUTDOWN_SECONDS_MAX):
-            report(f"pods still run after {SHUTDOWN_SECONDS_MAX:.0f} s: {last_words(self.config.paths.log('agent'))}")
+            log.warning("pods still run at the deadline", extra={"agent": last_words(self.config.paths.log("agent"))})
 
     def save_state(self) -> None:
         me = Process.of(os.getpid())
@@ -490,7 +497,7 @@ class Supervisor:
             if not self.announced:
                 raise
             # the processes continue; those that are not in the file are found by their command line
-            report(f"{self.config.paths.state} cannot be written: {cause.strerror}")
+            log.warning("state.json cannot be written", extra={"error": str(cause)})
 
 
 def command() -> list[str]:
@@ -583,12 +590,6 @@ def locked(config: Config) -> int | None:
         os.close(descriptor)
         return None
     return descriptor
-
-
-def report(text: str) -> None:
-    """Write to the supervisor's log. A full disk or a closed terminal must not stop the cluster."""
-    with suppress(OSError):
-        print(f"knarr: {text}", file=sys.stderr)
 
 
 def private(path: str, flags: int) -> int:

@@ -1,0 +1,44 @@
+"""Changes the log level of a running host. The level is written to a file that each of its processes polls.
+
+It overrides the setting `log-level` until the host starts again, so a role that restarts keeps it.
+"""
+
+from __future__ import annotations
+
+import logging
+import threading
+import time
+from contextlib import suppress
+
+from knarr.cluster.config import Config, write_private
+from knarr.kits import log_format
+
+POLL_SECONDS = 2.0
+log = logging.getLogger(__name__)
+
+
+def read(config: Config) -> str:
+    with suppress(OSError, ValueError):
+        if (level := config.paths.log_level.read_text()) in log_format.LEVELS:
+            return level
+    return config.log_level
+
+
+def override(config: Config, level: str) -> None:
+    """Raises OSError."""
+    write_private(config.paths.log_level, level.encode())
+
+
+def follow(config: Config) -> None:
+    """Apply the host's level to this process, now and after each change."""
+
+    def poll(level: str) -> None:
+        while True:
+            time.sleep(POLL_SECONDS)
+            if level != (level := read(config)):
+                log_format.set_level(level)
+                log.log(log_format.LEVELS[level], "the log level has changed", extra={"level": level})
+
+    first = read(config)
+    log_format.set_level(first)
+    threading.Thread(target=poll, args=(first,), name="knarr-log-level", daemon=True).start()
