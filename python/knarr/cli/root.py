@@ -10,6 +10,7 @@ import click
 
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
+from knarr.kits.build_stamp import BUILD
 
 
 class Verbs(click.Group):
@@ -49,7 +50,7 @@ class Verbs(click.Group):
 
 
 @click.command(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"]})
-@click.version_option(package_name="knarr", message="knarr %(version)s")
+@click.version_option(str(BUILD), message="knarr %(version)s")
 def root() -> None:
     """A cluster orchestrator that speaks the Kubernetes API.
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from knarr import _core
 from knarr._core import client_metrics, process_metrics
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.prometheus import Family, Sample, gauge
 
 __all__ = ["build_info", "certificate_expiry", "certificates", "client_metrics", "process_metrics", "version"]
@@ -21,10 +22,10 @@ def version(level: str) -> dict[str, str]:
     return {
         "major": major,
         "minor": minor,
-        "gitVersion": f"v{level}+knarr{_core.__version__}",
-        "gitCommit": "",
-        "gitTreeState": "clean",
-        "buildDate": "1970-01-01T00:00:00Z",
+        "gitVersion": f"v{level}+knarr{BUILD.version}",
+        "gitCommit": BUILD.commit,
+        "gitTreeState": BUILD.tree_state,
+        "buildDate": BUILD.date,
         "goVersion": "",
         "compiler": "rustc",
         "platform": f"{platform.system().lower()}/{ARCHITECTURES.get(platform.machine(), platform.machine())}",

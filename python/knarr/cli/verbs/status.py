@@ -55,9 +55,19 @@ def text(found: dict[str, Any]) -> str:
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
         *(f"certificate {name} expires {ends[:10]}" for ends, name in next_to_end(found)),
         *key_rotation(found.get("keyRotation", RETIRED)),
+        *version_lines(found),
         f"data        {found['dataDir']}",
     ]
     return "\n".join(lines)
+
+
+def version_lines(found: dict[str, Any]) -> list[str]:
+    """The installed build, and the processes that still run another one."""
+    lines = [f"version     {found['version']}"]
+    for name, role in found["roles"].items():
+        if role.get("version", found["version"]) != found["version"]:
+            lines.append(f"            {name}: {role['version'] or '0.3 or earlier'}, until it restarts")
+    return lines
 
 
 def key_rotation(stage: str) -> list[str]:

@@ -18,6 +18,7 @@ from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
 from knarr.cluster.supervision import failures
 from knarr.cluster.supervision.supervisor import called, containerd_of, read_state
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import Process
 from knarr.kits.text.timestamps import format_time
 
@@ -40,6 +41,7 @@ def status(config: Config) -> dict[str, Any]:
     node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
     cause = next(filter(None, _causes(config, roles["supervisor"]["running"])), None)
     return {
+        "version": str(BUILD),
         "dataDir": config.data_dir,
         "server": config.server_url,
         "node": node | {key: text for key, text in problems.items() if text},
@@ -200,12 +202,16 @@ def _roles(config: Config) -> dict[str, dict[str, Any]]:
     state = read_state(config)
     supervisor = Process.from_json(state.get("supervisor")) or next(iter(called("up", config.data_dir)), None)
     roles = {"supervisor": described(supervisor, 0)}
+    if supervisor and state:
+        roles["supervisor"]["version"] = state.get("version", "")
     for name in config.processes:
         entry = state.get("roles", {}).get(name, {})
         recorded = Process.from_json(entry)
         roles[name] = described(recorded or next(iter(called(name, config.data_dir)), None), entry.get("restarts", 0))
         if recorded and not entry.get("ready"):
             roles[name]["starting"] = failures.last_words(config.paths.log(name))
+        elif recorded:
+            roles[name]["version"] = entry.get("version", "")
     if config.runtime == "cri" and config.cri is None:
         roles["containerd"] = described(containerd_of(config), 0)
     return roles

@@ -1,8 +1,8 @@
 """How a role tells the supervisor that it serves, or why it refuses to start.
 
 The supervisor passes the write end of a pipe to each role, with its number in KNARR_NOTIFY_FD. A role writes one
-line of JSON: {"ready": true} or {"refused": "reason", "hint": "what to do"}. A role that was started manually has no
-such pipe and writes to standard error.
+line of JSON: {"ready": true, "version": "..."} or {"refused": "reason", "hint": "what to do"}. A role that was started
+manually has no such pipe and writes to standard error.
 
 Roles that need the server are started together with it, so that they load their modules meanwhile. They have
 KNARR_HELD set, and continue when the supervisor closes their standard input.
@@ -15,6 +15,7 @@ import os
 from typing import Any
 
 from knarr.cluster.refusal import Refusal
+from knarr.kits.build_stamp import BUILD
 
 VARIABLE = "KNARR_NOTIFY_FD"
 HELD_VARIABLE = "KNARR_HELD"
@@ -35,7 +36,7 @@ def awaited() -> bool:
 
 def ready() -> None:
     """This role serves."""
-    send({"ready": True})
+    send({"ready": True, "version": str(BUILD)})
 
 
 def refused(refusal: Refusal) -> None:

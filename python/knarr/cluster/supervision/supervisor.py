@@ -38,6 +38,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures, host_watch, log_level, notify, systemd
 from knarr.cluster.supervision.failures import last_words
 from knarr.kits import log_format
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.log_files import trim
 from knarr.kits.system.paths import socket_dir
@@ -73,6 +74,7 @@ class Role:
     restart_at: float = 0.0
     backoff: float = BACKOFF_SECONDS_MIN
     restarts: int = 0
+    version: str = ""
     said: bytes = field(default=b"", repr=False)
 
 
@@ -159,6 +161,7 @@ class Supervisor:
             if role.pidfd is None:
                 continue
             role.process, role.ready = process, True
+            role.version = entry.get("version", "")
             failures.forget_refusal(self.config, name)
             role.restarts = int(state["roles"][name].get("restarts", 0))
             role.started_at = time.monotonic()
@@ -397,6 +400,7 @@ class Supervisor:
             log.error("a role cannot start", extra={"role": role.name, "error": message["refused"]})
             return
         role.ready = bool(message.get("ready"))
+        role.version = message.get("version", "")
         if role.ready:
             failures.forget_refusal(self.config, role.name)
         self.save_state()
@@ -482,11 +486,12 @@ class Supervisor:
         me = Process.of(os.getpid())
         state = {
             "supervisor": me.to_json() if me else None,
+            "version": str(BUILD),
             "announced": self.announced,
             "config": fingerprint(self.config),
             "server": self.config.server_url,
             "roles": {
-                name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts}
+                name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts, "version": role.version}
                 for name, role in self.roles.items()
                 if role.process is not None
             },

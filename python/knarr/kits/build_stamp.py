@@ -1,0 +1,32 @@
+"""Identifies this build. deploy/lib.sh writes the stamp, so that a new commit recompiles nothing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import NamedTuple
+
+from knarr import _core
+from knarr.kits.package_files import package_file
+
+
+class Build(NamedTuple):
+    """Without a stamp, only the version is known."""
+
+    version: str
+    commit: str = ""
+    tree_state: str = ""  # It is "dirty" if the sources differ from the commit, else "clean".
+    date: str = ""  # The commit's date, which keeps builds reproducible.
+
+    def __str__(self) -> str:
+        return self.version + (f" (commit {self.commit[:12]}, {self.tree_state}, {self.date})" if self.commit else "")
+
+
+def read_stamp(path: Path) -> Build:
+    try:
+        commit, tree_state, date = path.read_text().split()
+    except (OSError, ValueError):
+        return Build(_core.__version__)
+    return Build(_core.__version__, commit, tree_state, date)
+
+
+BUILD = read_stamp(package_file("_build.txt"))  # Read at once, because an upgrade replaces the file.
