@@ -21,10 +21,9 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.settings import store_settings
 from knarr.cluster.supervision import failures, notify, systemd
-from knarr.cluster.supervision.supervisor import (
+from knarr.cluster.supervision.processes import (
     ROLES,
     STOP_SECONDS_MAX,
-    Supervisor,
     called,
     command,
     end_strays,
@@ -32,6 +31,7 @@ from knarr.cluster.supervision.supervisor import (
     role_of,
     supervisor_of,
 )
+from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.supervision.systemd_unit import save_proxies
 from knarr.cluster.waiting import Say
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process

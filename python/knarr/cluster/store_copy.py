@@ -22,7 +22,7 @@ from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_settings
 from knarr.cluster.settings.validation import checked
-from knarr.cluster.supervision.supervisor import role_of, supervisor_of
+from knarr.cluster.supervision.processes import role_of, supervisor_of
 from knarr.cluster.waiting import Say
 
 

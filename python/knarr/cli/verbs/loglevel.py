@@ -8,7 +8,7 @@ from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import log_level
-from knarr.cluster.supervision.supervisor import called, supervisor_of
+from knarr.cluster.supervision.processes import called, supervisor_of
 from knarr.kits.log_format import LEVELS
 
 

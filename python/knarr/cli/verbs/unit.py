@@ -7,7 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import remembered, resolved
 from knarr.cluster.supervision import systemd_unit
-from knarr.cluster.supervision.supervisor import command as program
+from knarr.cluster.supervision.processes import command as program
 
 
 @click.command()

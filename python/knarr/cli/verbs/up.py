@@ -9,7 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import settle
-from knarr.cluster.supervision.supervisor import supervisor_of
+from knarr.cluster.supervision.processes import supervisor_of
 from knarr.kits.log_format import log_to_stderr
 
 

@@ -23,7 +23,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.parsing import parse_schedule
 from knarr.cluster.supervision import notify
-from knarr.cluster.supervision.supervisor import command
+from knarr.cluster.supervision.processes import command
 from knarr.kits import prometheus
 
 POLL_SECONDS: Final = 30  # the clock may be set, and users make backups too

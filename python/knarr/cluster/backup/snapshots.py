@@ -25,7 +25,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.pki.prepare import alone
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.settings import backup_settings, security
-from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.supervision.processes import role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto import age, age_keys
 from knarr.kits.deadline import Deadline

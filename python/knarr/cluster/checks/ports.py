@@ -13,7 +13,7 @@ from knarr.agent import AgentConfig
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, ok, warning
 from knarr.cluster.config import Config, bracketed
-from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.supervision.processes import role_of
 from knarr.network.linux.links import links
 from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 

@@ -24,7 +24,7 @@ from knarr.cluster.config import Config, load
 from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_volumes
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
-from knarr.cluster.supervision.supervisor import supervisor_of
+from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
 

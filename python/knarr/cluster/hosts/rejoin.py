@@ -36,7 +36,7 @@ from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.security import with_files_read
 from knarr.cluster.settings.validation import checked
-from knarr.cluster.supervision.supervisor import STOP_SECONDS_MAX, role_of, supervisor_of
+from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_of, supervisor_of
 from knarr.cluster.waiting import Say
 
 FOR_MASTERS = (

@@ -36,7 +36,7 @@ from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.validation import checked
 from knarr.cluster.status import master_status
-from knarr.cluster.supervision.supervisor import locked, role_of
+from knarr.cluster.supervision.processes import locked, role_of
 from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time

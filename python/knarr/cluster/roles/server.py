@@ -25,7 +25,7 @@ from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
 from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
 from knarr.cluster.supervision import log_level, notify
-from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.supervision.processes import role_of
 from knarr.errors import OpenError
 
 # How often the certificate files are checked.

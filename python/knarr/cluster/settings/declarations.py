@@ -438,7 +438,7 @@ class Config:
             write_private(path, content)
 
 
-DEFAULTS = {each.name: each.default for each in dataclasses.fields(Config)}
+DEFAULTS: dict[str, Any] = {each.name: each.default for each in dataclasses.fields(Config)}
 HOST = settings_of(Config)
 SECURITY = tuple(each for each in HOST if each.scope == "security")
 SHARED = tuple(each.field for each in HOST if each.scope == "cluster")

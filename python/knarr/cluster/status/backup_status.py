@@ -13,7 +13,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, refused_by_machine
 from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
-from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.supervision.processes import role_of
 
 DIRECTORY_SECONDS_MAX: Final = 10
 BUCKET_SECONDS_MAX: Final = 5

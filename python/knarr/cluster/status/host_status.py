@@ -17,7 +17,7 @@ from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
 from knarr.cluster.supervision import failures
-from knarr.cluster.supervision.supervisor import called, containerd_of, read_state
+from knarr.cluster.supervision.processes import called, containerd_of, read_state
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import Process
 from knarr.kits.text.timestamps import format_time

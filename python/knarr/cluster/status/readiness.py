@@ -10,7 +10,7 @@ from knarr.cluster.api.admin_client import REJECTED, node_conditions, why_not_re
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.supervision.failures import last_words, saved_refusals
-from knarr.cluster.supervision.supervisor import containerd_of, read_state, role_of
+from knarr.cluster.supervision.processes import containerd_of, read_state, role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process

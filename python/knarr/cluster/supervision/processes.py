@@ -1,0 +1,106 @@
+"""Finds the processes of a data directory, through the supervisor's state file or their command lines."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import sys
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from knarr.cluster.config import Config
+from knarr.cluster.supervision import notify
+from knarr.kits.system.paths import socket_dir
+from knarr.kits.system.process import Process, running
+
+ROLES = ("server", "controllers", "agent")
+STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
+
+
+def command() -> list[str]:
+    """The command of this installation: the script in the same environment, so that process lists show `knarr ROLE`."""
+    script = os.path.join(os.path.dirname(sys.executable), "knarr")
+    return [sys.executable, script] if os.path.exists(script) else [sys.executable, "-m", "knarr"]
+
+
+def read_state(config: Config) -> dict[str, Any]:
+    """The state file of the running or last supervisor; empty if that stopped properly."""
+    try:
+        state = json.loads(config.paths.state.read_bytes())
+    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):
+        return {}
+    roles = state.get("roles") if isinstance(state, dict) else None
+    fits = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())
+    return state if fits else {}
+
+
+def supervisor_of(config: Config) -> Process | None:
+    """The running supervisor of this data directory, or None."""
+    return Process.from_json(read_state(config).get("supervisor"))
+
+
+def containerd_dir(config: Config) -> Path:
+    return config.paths.agent / "containerd"
+
+
+def containerd_of(config: Config) -> Process | None:
+    """The node's own containerd. It survives its agent, so it may have any parent."""
+    return next(iter(running(b"--config", os.fsencode(containerd_dir(config) / "config.toml"))), None)
+
+
+def containerd_and_shims(config: Config) -> list[Process]:
+    """The processes of the node's own containerd. Shims cannot be restarted without their containers."""
+    directory = socket_dir(containerd_dir(config), "containerd.sock.ttrpc", Path("/run"))
+    return [*filter(None, [containerd_of(config)]), *running(b"-address", os.fsencode(directory / "containerd.sock"))]
+
+
+def role_of(config: Config, role: str) -> Process | None:
+    """The running process of a role, or None."""
+    return Process.from_json(read_state(config).get("roles", {}).get(role))
+
+
+def called(role: str, directory: str) -> list[Process]:
+    """The processes `knarr ROLE ... --data-dir DIRECTORY`, except this one, whether they are in the state file or
+    not."""
+    found = []
+    for entry in filter(str.isdigit, os.listdir("/proc")):
+        try:
+            words = Path(f"/proc/{entry}/cmdline").read_bytes().split(b"\0")
+        except OSError:
+            continue
+        process = Process.of(int(entry))
+        # python knarr ROLE, python -m knarr ROLE
+        ours = (
+            os.path.basename(words[0]).startswith(b"python")
+            and os.fsencode(role) in words[2:4]
+            and (b"--data-dir", os.fsencode(directory)) in pairwise(words)
+        )
+        if process is not None and ours and process.pid != os.getpid():
+            found.append(process)
+    return found
+
+
+def end_strays(config: Config) -> None:
+    """Stop roles that a supervisor of this data directory started but did not record: it was killed before it could, or
+    the file was lost. The caller must hold the directory's lock."""
+    for name in reversed(ROLES):
+        known = role_of(config, name)
+        for process in called(name, config.data_dir):
+            if process != known and process.has_environment(notify.VARIABLE):
+                process.end(STOP_SECONDS_MAX[name])
+
+
+def locked(config: Config) -> int | None:
+    """The lock of the data directory as a descriptor, or None if another process holds it. The kernel releases it when
+    the process ends."""
+    paths = config.paths
+    paths.run.mkdir(mode=0o700, parents=True, exist_ok=True)
+    descriptor = os.open(paths.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        os.close(descriptor)
+        return None
+    return descriptor
