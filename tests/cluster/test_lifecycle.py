@@ -14,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import Process
 
 from tests.support.clusters import AS_NOBODY, KNARR, Cluster, cluster, eventually, free_port, run
@@ -70,8 +71,10 @@ def test_detach_returns_through_a_pipe_and_says_its_progress_on_standard_error(t
         # what --detach promises is true now, without further waiting
         assert made.http("GET", "/readyz") == (200, "ok")
         assert made.http("GET", "/api/v1/namespaces/default/serviceaccounts/default")[0] == 200
+        assert made.http("GET", "/version")[1]["gitCommit"] == BUILD.commit
         assert made.status()["node"]["ready"] is True
         for role, found in made.status()["roles"].items():
+            assert found["version"] == str(BUILD)
             command = Path(f"/proc/{found['pid']}/cmdline").read_bytes().split(b"\0")
             verb = b"up" if role == "supervisor" else role.encode()
             assert command[1].endswith(b"/knarr") and command[2:5] == [verb, b"--data-dir", os.fsencode(made.data_dir)]
@@ -387,3 +390,20 @@ def test_without_root_a_hollow_cluster_needs_nothing(tmp_path: Path) -> None:
     finally:
         run(*as_nobody, KNARR, "down", "--purge")
         run("rm", "-rf", home)
+
+
+def test_the_log_level_changes_in_all_roles_until_the_next_start(tmp_path: Path) -> None:
+    def loglevel(*level: str) -> str:
+        return run(KNARR, "loglevel", "--data-dir", made.data_dir, *level).out
+
+    def all_logged(line: str) -> bool:
+        return all(line in (made.data_dir / f"logs/{role}.log").read_text() for role in ROLES)
+
+    with cluster(tmp_path, ADDRESS, "hollow", "--log-level", "warning") as made:
+        assert "INFO knarr.apiserver serving" not in (made.data_dir / "logs/server.log").read_text()
+        assert made.http("PUT", "/debug/flags/v", 4)[0] == 200
+        eventually(lambda: all_logged("has changed level=debug"))
+        assert loglevel("error") == "error\n"
+        eventually(lambda: all_logged("has changed level=error"))
+        made.down()
+        assert made.up().code == 0 and loglevel() == "warning\n"

@@ -10,6 +10,7 @@ from contextlib import ExitStack
 
 import pytest
 from knarr.apiserver import ApiServer, routes
+from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.http import Request, Response, Route, User
 
 from tests.support.composed import configure, options_of
@@ -79,3 +80,28 @@ def test_no_route_of_knarr_makes_a_change_in_a_dry_run(server: ApiServer) -> Non
 def test_the_routes_of_knarr_take_a_timeout(server: ApiServer, path: str) -> None:
     codes = [server.gateway.call(ADMIN, "GET", f"/knarr/v1/{path}?timeout={text}")[0] for text in ("1m", "soon")]
     assert codes == [200, 400]
+
+
+@pytest.mark.parametrize(
+    ("user", "body", "code", "levels"),
+    [
+        (ADMIN, b"warning\n", 200, ["warning"]),
+        (ADMIN, b"3", 200, ["info"]),
+        (ADMIN, b"10", 200, ["debug"]),
+        *((ADMIN, body, 400, []) for body in (b"", b"-1", b"loud", b"\xff", b"9" * 20)),
+        (User("system:node:a", groups=("system:nodes", "system:authenticated")), b"4", 403, []),
+    ],
+)
+def test_only_an_administrator_sets_the_log_level(server, monkeypatch, user, body, code, levels) -> None:
+    applied: list[str] = []
+    monkeypatch.setattr(server, "set_log_level", applied.append)
+    assert server.gateway.call(user, "PUT", "/debug/flags/v", body=body)[0] == code
+    assert applied == levels
+
+
+def test_a_handler_and_an_aggregator_still_get_the_whole_server(server: ApiServer) -> None:
+    server.add_route(Route("GET", "/whole", lambda given, _: Response(200 if given is server else 500, b"")))
+    assert server.gateway.call(ADMIN, "GET", "/whole")[0] == 200
+    aggregator = Aggregator(server)
+    aggregator.look(0)
+    assert aggregator.snapshot == server.aggregator.snapshot
