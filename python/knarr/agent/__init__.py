@@ -5,7 +5,7 @@ scheduler.
 
 Start reading at `pods/step.py`, which decides what to do (a pure function of pod, observed state and time), and
 `pods/status.py`, which computes the reported status (pure). `pods/worker.py` carries out the decisions for one pod,
-and `agent.py` starts everything. Each directory is one part, which its `__init__.py` describes.
+`parts.py` builds everything, and `agent.py` starts it. Each directory is described in its `__init__.py`.
 
 This module imports nothing heavy, because the supervisor imports it for `remove_node`.
 """
@@ -20,7 +20,7 @@ from .config import SHUTDOWN_SIGNAL, AgentConfig, instance_id
 from .errors import AgentError
 
 if TYPE_CHECKING:
-    from .agent import CompanionTask
+    from .companion import CompanionTask
 
 __all__ = [
     "SHUTDOWN_SIGNAL",

@@ -61,14 +61,20 @@ class Record:
 
 
 class LocalVolumes:
-    """directory: where new volumes go; None: the default. `changed()` is called from any thread when `names` has
+    """directory: where new volumes go; None: the default. `on_change` is called from any thread when `names` has
     changed."""
 
-    def __init__(self, data_dir: Path, directory: Path | None = None, default_name: str = DEFAULT_DIRECTORY) -> None:
+    def __init__(
+        self,
+        data_dir: Path,
+        directory: Path | None = None,
+        default_name: str = DEFAULT_DIRECTORY,
+        on_change: Callable[[], object] = lambda: None,
+    ) -> None:
         self.default = data_dir.resolve() / default_name
         self.records = data_dir.resolve() / RECORDS_DIRECTORY
         self.directory = self.default if directory is None or directory == data_dir / default_name else directory
-        self.changed: Callable[[], object] = lambda: None
+        self._on_change = on_change
         self._lock = threading.Lock()
 
     def names(self) -> list[str]:
@@ -152,7 +158,7 @@ class LocalVolumes:
 
     def forget(self, name: str) -> None:
         self._record_file(name).unlink(missing_ok=True)
-        self.changed()
+        self._on_change()
 
     def _record_file(self, name: str) -> Path:
         return self.records / f"{name}.json"
@@ -218,7 +224,7 @@ class LocalVolumes:
         if record != self.record(path.name):
             make_directory(self.records, 0o700)
             write_atomic(self._record_file(path.name), json.dumps(asdict(record)).encode(), 0o600)
-            self.changed()
+            self._on_change()
 
 
 def _disk_id(directory: Path) -> str:

@@ -15,7 +15,7 @@ USER_AGENT = "knarr-agent"
 SHARES = 4
 WATCHES_SHARE, WATCHES_MIN = 2000, 8
 """The API server allows a node 10,000 watches."""
-CONTAINERS_PER_POD, MOUNTS_PER_POD = 10, 100
+CONTAINERS_PER_POD, MOUNTS_PER_POD, POD_BYTES = 10, 100, 600 << 10
 """A share is this for each pod of a full node. Linux allows 100,000 mounts."""
 
 
@@ -27,6 +27,9 @@ class Pools:
         self.watches = FairAmounts(SHARES * WATCHES_SHARE, WATCHES_SHARE, WATCHES_MIN)
         self.object_bytes = _amounts(max(64 << 20, memory // 32))
         self.file_bytes = _amounts(max(256 << 20, memory // 16))
+        self.pod_bytes = _amounts(max(pods * POD_BYTES, memory // 64))
+        self.finished_pod_bytes = _amounts(16 << 20)
+        self.pod_reads = slots(1)
         self.containers = _amounts(CONTAINERS_PER_POD * pods)
         self.mounts = _amounts(MOUNTS_PER_POD * pods)
         self.loop_seconds = FairRate(1 / SHARES, burst=2.0)
@@ -34,6 +37,7 @@ class Pools:
         self.probe_rate = FairRate(3 * pods, burst=10 * pods)
         self.network_probes = slots(256)
         self.exec_probes = slots(32)
+        self.post_start_hooks, self.pre_stop_hooks = slots(3 * pods), slots(3 * pods)
 
 
 def _amounts(share: int) -> FairAmounts:

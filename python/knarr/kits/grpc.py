@@ -79,7 +79,7 @@ def code_name(error: grpc.aio.AioRpcError) -> str:
     return "".join(part.capitalize() for part in error.code().name.split("_"))
 
 
-def unix_channel(endpoint: str) -> grpc.aio.Channel:
+def unix_channel(endpoint: str, *extra_options: tuple[str, int]) -> grpc.aio.Channel:
     """endpoint: `unix:///path` or a path."""
     target = endpoint if "://" in endpoint else f"unix://{endpoint}"
     options = [
@@ -93,4 +93,4 @@ def unix_channel(endpoint: str) -> grpc.aio.Channel:
         # containerd's Go server validates :authority, and a socket's path is not a valid one.
         ("grpc.default_authority", "localhost"),
     ]
-    return grpc.aio.insecure_channel(target, options=options)
+    return grpc.aio.insecure_channel(target, options=[*options, *extra_options])

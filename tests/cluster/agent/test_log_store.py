@@ -18,7 +18,7 @@ from tests.support.polling import until
 
 @pytest.fixture(params=["cri", "docker", "existing-cri"])
 async def node(request, tmp_path, monkeypatch):
-    monkeypatch.setattr("knarr.agent.agent.ROTATE_SECONDS", 0.2)
+    monkeypatch.setattr("knarr.agent.node.log_files.ROTATE_SECONDS", 0.2)
     settings = {"logs": LogSettings(), "log_max_bytes": 64 << 10, "log_max_files": 100}
     async with contextlib.AsyncExitStack() as stack:
         runtime = request.param

@@ -9,9 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from knarr.agent.node.machine import measure
+from knarr.agent.pods.podspec import cgroup
 from knarr.agent.server.handlers import Whole
 
 from tests.cluster.agent.node import TestNode
+from tests.support.polling import until
 
 LOOP = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
 
@@ -74,3 +77,16 @@ async def test_pods_go_for_the_disk_they_use(node: TestNode) -> None:
     assert status["message"].startswith("The node was low on resource: ephemeral-storage. Threshold quantity: ")
     assert {c["type"]: c.get("reason") for c in status["conditions"]}["DisruptionTarget"] == "TerminationByKubelet"
     await node.api.until(lambda: node.condition("DiskPressure")[0] == "True")
+
+
+async def test_a_namespace_cannot_take_all_process_ids(tmp_path: Path) -> None:
+    reserved = {"pid": str(measure(tmp_path).pids_max - 200)}
+    async with TestNode(tmp_path, system_reserved=reserved) as node:
+        node.run("p", {"command": ["sleep", "600"]})
+        await node.until_ready("p")
+        [worker], cgroups = node.agent.workers.values(), node.agent.shared.cgroups
+        path = cgroup(worker.pod, node.agent.facts())
+        await until(lambda: (cgroups._directory("pids", path) / "pids.max").read_text() == "175\n")
+        script = "for i in $(seq 250); do sleep 600 >/dev/null 2>&1 & done"
+        result = await node.agent.runtime.exec_sync(next(iter(worker.containers)), ["sh", "-c", script], 0)
+        assert b"fork" in result.stderr and 150 < cgroups.processes(path) <= 175

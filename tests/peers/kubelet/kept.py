@@ -200,6 +200,7 @@ ACCIDENTS_OF_KUBELET = (
 
 # Users can notice these.
 VISIBLE = (
+    Kept("A pod has a part of its namespace's share of process ids.", "cgroup *pids.max"),
     Kept(
         "The downward API does not show kubelet's annotations of a pod's source.",
         "* files /v0 ..VERSION/all",

@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 from knarr.agent.host import slices
 from knarr.agent.host.cgroups import Cgroups, parent_path
+from knarr.agent.host.pid_shares import BURST, PidShares, divide
 from knarr.agent.node.qos_cgroups import QosGroups
 from knarr.agent.runtime import Limits
+from knarr.kits.tasks import Latch
 
 LIMITS = Limits(cpu_shares=102, cpu_quota=20_000, cpu_period=100_000, memory=64 << 20)
 POD = parent_path("id", "Burstable", "uid-1")
@@ -106,7 +108,7 @@ def test_containers_get_only_the_settings_that_the_kernel_has(tmp_path: Path) ->
 async def test_qos_groups_weigh_what_their_pods_request(tmp_path: Path) -> None:
     pod = {"spec": {"containers": [{"name": "c", "resources": {"requests": {"cpu": "500m"}}}]}}
     total = {"cpu": 4000, "memory": 1 << 30, "pid": 900}
-    await QosGroups(version_2(tmp_path), "id", "cgroupfs", lambda: total, lambda: [pod, pod], limit_pids=True).sync()
+    await QosGroups(version_2(tmp_path), "id", "cgroupfs", lambda: total, lambda: [pod, pod], Latch()).sync()
     files = ("cpu.weight", "memory.max", "pids.max", "burstable/cpu.weight", "besteffort/cpu.weight")
     values = [(tmp_path / "knarr-id/kubepods" / name).read_text() for name in files]
     assert values == ["157", str(1 << 30), "900", "39", "1"]
@@ -133,3 +135,28 @@ def test_with_the_systemd_driver_systemd_manages_the_groups(tmp_path: Path, monk
     emptied(scope)
     cgroups.remove_node("id")
     assert calls[2:] == ["stop knarrid.slice"] and not list(units.iterdir())
+
+
+@pytest.mark.parametrize("pod_count", [1, 5, 20])
+def test_a_namespace_that_forks_without_end_leaves_process_ids_for_the_others(pod_count: int) -> None:
+    namespaces = {f"p{n}": "greedy" for n in range(pod_count)} | {"modest": "other"}
+    used = dict.fromkeys(namespaces, 10)
+    for _ in range(5):
+        limits = divide(30_000, namespaces, used)
+        used = limits | {"modest": 10}
+    assert 26_000 < sum(used.values()) < 27_000 and limits["modest"] > 2500
+
+
+def test_each_pod_of_a_full_node_can_start_many_threads_at_once() -> None:
+    namespaces = {f"p{n}": "only" for n in range(110)}
+    assert set(divide(30_000, namespaces, dict.fromkeys(namespaces, 50)).values()) == {50 + BURST}
+
+
+@pytest.mark.parametrize(("pod_max", "first", "later"), [(None, BURST, 7000), (50, 50, 50)])
+async def test_a_pods_cgroup_has_a_limit_of_processes_from_its_creation(tmp_path, pod_max, first, later) -> None:
+    shares, file = PidShares(version_2(tmp_path), lambda: 8000, pod_max, dict), tmp_path / POD[1:] / "pids.max"
+    await shares.configure_pod(POD, Limits())
+    assert file.read_text() == str(first)
+    shares.rebalance({POD: "default"})
+    await shares.configure_pod(POD, Limits())
+    assert file.read_text() == str(later)

@@ -31,7 +31,7 @@ async def until_quiet(node: TestNode) -> None:
 async def test_hollow_pods_become_ready_and_go(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("knarr.agent.agent.ROTATE_SECONDS", 0.1)
+    monkeypatch.setattr("knarr.agent.node.log_files.ROTATE_SECONDS", 0.1)
     async with TestNode(tmp_path, "hollow") as node:
         for n in range(20):
             node.run(f"p{n}", {"readinessProbe": {"tcpSocket": {"port": 80}}}, initContainers=[])
@@ -275,7 +275,7 @@ async def test_extended_resources_in_the_capacity_become_allocatable(tmp_path: P
 async def test_a_late_response_does_not_replace_a_newer_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with TestNode(tmp_path, "hollow") as node:
         assert node.agent is not None
-        status, patch = node.agent.node, node.agent._client.patch
+        status, patch = node.agent.node, node.agent.shared.client.patch
 
         async def overtaken(*arguments: Any, **options: Any) -> dict[str, Any]:
             response = await patch(*arguments, **options)
@@ -284,6 +284,6 @@ async def test_a_late_response_does_not_replace_a_newer_node(tmp_path: Path, mon
             await until(lambda: status.node["metadata"]["labels"] == {"disk": "fast"})
             return response
 
-        monkeypatch.setattr(node.agent._client, "patch", overtaken)
+        monkeypatch.setattr(node.agent.shared.client, "patch", overtaken)
         await status.report_problem()
         assert status.node["metadata"]["labels"] == {"disk": "fast"}

@@ -16,6 +16,7 @@ from knarr.agent.node.volume_report import ANNOTATION, VolumeReport
 from knarr.agent.pods.env import Sources
 from knarr.agent.volumes import Context, MountLost, PodVolumes
 from knarr.agent.volumes.claim import CREATED_ANNOTATION, PROVISIONED_BY
+from knarr.kits.tasks import Latch
 
 from tests.support.polling import until
 
@@ -146,9 +147,10 @@ def test_a_removal_fails_while_the_disk_is_absent(tmp_path: Path) -> None:
 
 
 async def test_the_node_lists_its_volumes_again_if_the_list_is_lost(tmp_path: Path) -> None:
-    local, client = LocalVolumes(tmp_path), AsyncMock()
+    loop, changed = asyncio.get_running_loop(), Latch()
+    local, client = LocalVolumes(tmp_path, on_change=lambda: loop.call_soon_threadsafe(changed.set)), AsyncMock()
     (local.default / "pvc-1").mkdir(parents=True)
-    report = VolumeReport(client, "n", local)
+    report = VolumeReport(client, "n", local, changed)
     running = asyncio.create_task(report.run())
     try:
         await until(lambda: client.patch.await_count == 1)

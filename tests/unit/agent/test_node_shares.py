@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent.pods import limits
+from knarr.agent.pods.container_start import log_path
 from knarr.agent.pods.env import ConfigError, Sources, environment
 from knarr.agent.pods.probe_requests import RESPONSE_BYTES_MAX, http_get
 from knarr.agent.pods.probes import Target, run_probe
@@ -18,9 +19,9 @@ from knarr.agent.pools import Pools
 from knarr.agent.runtime import RuntimeCallError
 from knarr.agent.runtime._cri import cri_pb2
 from knarr.agent.runtime.cri import CriRuntime
-from knarr.agent.volumes import Context, PodVolumes
+from knarr.agent.volumes import Context, PodVolumes, Token
 from knarr.client.events import Event, Recorder
-from knarr.kits.shares import FairAmounts
+from knarr.kits.shares import FairAmounts, FairSlots
 
 from tests.cluster.agent.node import NODE, TestNode
 from tests.support.polling import until
@@ -30,8 +31,10 @@ from tests.support.polling import until
 async def node(tmp_path, monkeypatch):
     pools = Pools()
     pools.watches, pools.containers = FairAmounts(8, 2), FairAmounts(20, 5)
+    pools.post_start_hooks = FairSlots(4, 1)
+    monkeypatch.setattr("knarr.agent.pods.manager.POLL_SECONDS", 0.02)
     pools.object_bytes = FairAmounts(60_000, 15_000)
-    monkeypatch.setattr("knarr.agent.agent.Pools", lambda *_: pools)
+    monkeypatch.setattr("knarr.agent.parts.Pools", lambda *_: pools)
     monkeypatch.setattr("knarr.agent.runtime.measured.CALLS_SHARE", 1)
     monkeypatch.setattr("knarr.agent.pods.worker.SHARE_RETRY_SECONDS", 0.05)
     monkeypatch.setattr("knarr.agent.pods.step.CRASH_BACKOFF_FIRST", 0.05)
@@ -65,17 +68,19 @@ async def test_a_pod_beyond_a_limit_waits_with_an_event_and_can_be_deleted(node)
     await node.until_gone("big")
 
 
-async def test_a_running_pod_beyond_a_new_limit_keeps_its_containers(node, monkeypatch) -> None:
+async def test_a_running_pod_beyond_a_new_limit_keeps_and_restarts_its_containers(node, monkeypatch) -> None:
     node.run("p", {}, {})
     await node.until_ready("p")
     runtime = node.agent.runtime
     before = await runtime.containers()
     await node.stop_agent()
     monkeypatch.setattr(limits, "CONTAINERS_MAX", 1)
-    monkeypatch.setattr("knarr.agent.agent.Agent._start_runtime", AsyncMock(return_value=runtime))
+    monkeypatch.setattr("knarr.agent.parts._connect_runtime", AsyncMock(return_value=runtime))
     await node.start_agent()
     await until_warned(node, "p", "the pod has 2 containers")
     assert await runtime.containers() == before and node.ready("p")
+    await runtime.stop_container(before[0].id, 0)
+    await node.api.until(lambda: node.container("p", 0)["restartCount"] + node.container("p", 1)["restartCount"] == 1)
 
 
 async def test_ephemeral_containers_count_towards_the_limits(node) -> None:
@@ -85,7 +90,10 @@ async def test_ephemeral_containers_count_towards_the_limits(node) -> None:
     pod["spec"]["ephemeralContainers"] = [{"name": f"e{n}", "image": "i:1"} for n in range(5)]
     node.api.put("pods", pod)
     await until_warned(node, "p", "share of this node's containers")
-    assert len(await node.agent.runtime.containers()) == 1
+    [container] = await node.agent.runtime.containers()
+    await node.agent.runtime.stop_container(container.id, 0)
+    await node.api.until(lambda: node.container("p")["restartCount"] == 1)
+    assert {each.name for each in await node.agent.runtime.containers()} == {"c0"}
 
 
 @pytest.mark.parametrize(
@@ -150,7 +158,7 @@ async def test_events_of_a_container_that_goes_on_do_not_delay_the_end_of_anothe
 
 async def test_a_slow_scan_of_a_pods_files_does_not_delay_eviction_for_memory(tmp_path, monkeypatch) -> None:
     release = threading.Event()
-    monkeypatch.setattr("knarr.agent.node.housekeeping.disk_usage", lambda _: release.wait())
+    monkeypatch.setattr("knarr.agent.node.disk_accounting.disk_usage", lambda _: release.wait())
     monkeypatch.setattr("knarr.agent.node.housekeeping.SCAN_WAIT_SECONDS", 0.01)
     async with TestNode(tmp_path, "hollow", eviction_hard={"memory.available": "100%"}) as node:
         node.run("p", {"resources": {"limits": {"ephemeral-storage": "1Gi"}}})
@@ -240,3 +248,87 @@ async def test_a_probe_reads_only_the_beginning_of_a_response(is_body) -> None:
     async with await asyncio.start_server(respond, "127.0.0.1", 0) as server:
         outcome = await http_get({}, "127.0.0.1", server.sockets[0].getsockname()[1], 60.0, "agent")
     assert outcome.ok == is_body, outcome
+
+
+async def test_hooks_that_hang_delay_only_their_namespace(node, monkeypatch) -> None:
+    running = []
+
+    async def hang(_runtime, hook, *_):
+        running.extend(hook["exec"]["command"])
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr("knarr.agent.pods.actions.run_hook", hang)
+    for name, namespace in ("pa", "qa", "rb"):
+        container = {"name": "c", "image": "i:1", "lifecycle": {"postStart": {"exec": {"command": [namespace]}}}}
+        node.api.put(
+            "pods", {"metadata": {"name": name}, "spec": {"nodeName": NODE, "containers": [container]}}, namespace
+        )
+    await until(lambda: "b" in running and sum(w.is_running() for w in node.agent.workers.values()) == 3)
+    assert sorted(running) == ["a", "b"]
+
+
+async def test_pods_beyond_the_share_of_memory_wait_without_a_copy(node) -> None:
+    node.agent.shared.pools.pod_bytes = FairAmounts(1 << 30, 2 * limits.WORKER_BYTES)
+    for name in ("first", "second", "third"):
+        node.run(name, {})
+    await until_warned(node, "third", "memory for pod objects")
+    assert len(node.agent.workers) == 1
+    await run_in_another_namespace(node)
+    node.api.delete("pods", "second")
+    await node.until_gone("second")
+    node.api.delete("pods", "first")
+    await node.until_ready("third")
+
+
+async def test_any_number_of_rejected_pods_leaves_few_copies(node) -> None:
+    pools = node.agent.shared.pools
+    pools.pod_bytes, pools.finished_pod_bytes = (FairAmounts(1 << 30, 3 * limits.WORKER_BYTES) for _ in range(2))
+    for number in range(8):
+        node.run(f"p{number}", {}, os={"name": "windows"})
+    for number in range(8):
+        await node.until_ended(f"p{number}")
+    await until(lambda: len(node.agent.workers) == 2)
+
+
+@pytest.mark.parametrize("grace", [0, 1])
+async def test_a_finished_pod_without_a_copy_keeps_its_logs_until_it_is_deleted(node, grace) -> None:
+    node.agent.shared.pools.finished_pod_bytes = FairAmounts(0, 0)
+    node.run("p", {}, restartPolicy="Never")
+    await node.until_ready("p")
+    [container] = await node.agent.runtime.containers()
+    file = log_path(node.agent.facts(), node.api.get("pods", "p"), container)
+    file.parent.mkdir(parents=True)
+    file.write_text("2026-01-01T00:00:00.000000000Z stdout F result\n")
+    await node.agent.runtime.stop_container(container.id, 0)
+    await until(lambda: not node.agent.workers)
+    await node.agent.pleg.relist()
+    assert await node.logs("p") == "result\n"
+    node.api.delete("pods", "p", grace=grace)
+    await node.until_gone("p")
+    await node.until_sandboxes()
+
+
+async def test_a_volume_beyond_a_new_limit_keeps_its_files_and_does_not_block_the_token(tmp_path) -> None:
+    data, token = {"k": "old"}, AsyncMock(return_value=Token("first", 0.0))
+    sources = Sources({"m": {"data": data}, "ca": {"data": {"ca.crt": "x"}}})
+    account = {"sources": [{"serviceAccountToken": {"path": "token"}}, {"configMap": {"name": "ca"}}]}
+    spec = [{"name": "v", "configMap": {"name": "m"}}, {"name": "kube-api-access-x", "projected": account}]
+    pod = {"metadata": {"namespace": "a"}, "spec": {"containers": [], "volumes": spec}}
+    context = Context(pod, tmp_path, lambda: sources, token, mounts=False)
+    assert await PodVolumes(context).setup() == {}
+    data |= dict.fromkeys(map(str, range(20_001)), "")
+    token.return_value, restarted = Token("second", 0.0), PodVolumes(context)
+    assert (await restarted.setup()).keys() == {"v"} and restarted.is_ready("v")
+    assert (context.directory("projected", "kube-api-access-x") / "token").read_text() == "second"
+
+
+async def test_the_root_ca_is_read_when_the_namespace_has_no_watches_left(node) -> None:
+    node.run("first", using("x", "y"))
+    await node.until_ready("first")
+    node.run("second", using("kube-root-ca.crt"))
+    await node.until_ready("second")
+
+
+async def test_a_probe_with_a_huge_command_is_not_run() -> None:
+    with pytest.raises(ValueError, match="larger than 256 KiB"):
+        await run_probe(AsyncMock(), {"exec": {"command": ["x" * 300_000]}}, Target("id", "", {}))

@@ -46,7 +46,7 @@ def test_ends_are_seen_while_new_pods_arrive() -> None:
             workers.setdefault(f"new-{container_id}", Worker("new"))
             return replace(container(container_id.removeprefix("c-"), ContainerState.EXITED), finished_at=1)
 
-    def orphan(uid: str, sandboxes: list[Sandbox]) -> None:
+    def orphan(uid: str) -> None:
         raise AssertionError(uid)
 
     pleg = Pleg(cast("Runtime", Ended()), "i", lambda: cast("Any", workers), orphan)

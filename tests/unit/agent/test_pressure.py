@@ -130,4 +130,6 @@ def test_an_annotation_does_not_protect_a_pod_from_eviction(annotation: str) -> 
 def test_the_namespace_with_most_processes_is_evicted_first_whatever_its_priority() -> None:
     many = [Usage({"metadata": {"namespace": "a"}, "spec": {"priority": 10}}, processes=5)] * 3
     other = Usage({"metadata": {"namespace": "b"}, "spec": {}}, processes=9)
-    assert pressure.rank(pressure.PIDS, [other, *many]) == [*many, other]
+    ranked = pressure.rank(PIDS, [other, *many])
+    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, 100) == [*many, other]
+    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, 1000) == [other, *many], "nobody hogs"

@@ -43,7 +43,7 @@ async def test_the_node_is_not_ready_while_a_critical_task_fails(node: TestNode,
 @pytest.mark.parametrize(
     ("function", "task"),
     [
-        ("agent.admit", "pod/default/p/admission"),
+        ("pods.manager.admit", "pod/default/p/admission"),
         ("pods.step.step", "pod/default/p"),
         ("pods.container_start.ContainerStarter.start", "pod/default/p"),
         ("volumes.PodVolumes.setup", "pod/default/p"),

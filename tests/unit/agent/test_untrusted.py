@@ -15,6 +15,7 @@ from unittest.mock import AsyncMock, Mock
 import grpc.aio
 import pytest
 from knarr.agent.host import cgroups
+from knarr.agent.host.pid_shares import PidShares
 from knarr.agent.pods import container_start
 from knarr.agent.pods.env import ConfigError, Sources, environment, expand, expand_all
 from knarr.agent.pods.observed import Observed
@@ -55,7 +56,7 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
         "knarr.agent.pods.actions.read_termination",
         lambda *_: "on the loop" if threading.current_thread() is loop_thread else "last words",
     )
-    monkeypatch.setattr("knarr.agent.agent.Shared", lambda **parts: Shared(**parts | {"mounts": True}))
+    monkeypatch.setattr("knarr.agent.parts.Shared", lambda **parts: Shared(**parts | {"mounts": True}))
     async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {}, restartPolicy="Never")
         await node.until_ready("p")
@@ -64,7 +65,7 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
         (container,) = await hollow.containers()
         if restart:
             monkeypatch.setattr(hollow, "close", AsyncMock())
-            monkeypatch.setattr("knarr.agent.agent.Agent._start_runtime", AsyncMock(return_value=hollow))
+            monkeypatch.setattr("knarr.agent.parts._connect_runtime", AsyncMock(return_value=hollow))
             await node.stop_agent()
         await hollow.stop_container(container.id, 0)
         if restart:
@@ -107,7 +108,7 @@ async def test_a_shutdown_during_the_start_keeps_the_directories_of_pods(tmp_pat
         assert node.agent is not None
         (data := node.config.pods_dir / "uid").mkdir()
         node.agent.node.shutting_down = True
-        await node.agent._remove_strangers()
+        await node.agent.pods.remove_orphans()
         assert data.exists()
 
 
@@ -232,10 +233,10 @@ async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_pol
         assert [each.ips for each in worker.connected_sandboxes()] == [sandbox.ips]
 
 
-async def test_a_pods_cgroup_gets_the_nodes_limit_of_processes(tmp_path: Path) -> None:
-    async with TestNode(tmp_path, "hollow", pod_max_pids=50) as node:
-        assert node.agent is not None
-        node.agent._shared.cgroups = groups = Mock()
+async def test_a_pods_cgroup_gets_the_nodes_limit_of_processes(tmp_path: Path, monkeypatch) -> None:
+    shares = PidShares(groups := Mock(), int, 50, dict)
+    monkeypatch.setattr("knarr.agent.parts.Shared", lambda **parts: Shared(**parts | {"pid_shares": shares}))
+    async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {})
         await node.until_ready("p")
         assert groups.create.call_args.args[2] == 50

@@ -240,6 +240,10 @@ class Cgroups:
         """The number of processes in the group and its children."""
         return _number(self._directory("pids", path) / "pids.current")
 
+    def limit_processes(self, path: str, limit: int) -> None:
+        """Does nothing if the group or the controller does not exist."""
+        _write(self._directory("pids", path) / "pids.max", str(limit))
+
     def interfaces(self, path: str) -> list[Interface]:
         """Network interfaces of the processes in this group, except loopback; [] if none is running."""
         folder = self._directory("memory", self._container(path))

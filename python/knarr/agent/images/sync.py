@@ -36,7 +36,7 @@ from .store import PIECE_BYTES, ImageStore, archive_seconds, store_of
 from .sync_status import TransferReporter
 
 if TYPE_CHECKING:
-    from ..agent import Companion
+    from ..companion import Companion
 
 log = logging.getLogger(__name__)
 

@@ -1,6 +1,6 @@
 """Watches memory, disk and process ids of the node, removes unused images and evicts pods.
 
-`pressure` and `image_collection` make the decisions. Unused images are removed before any pod is evicted, and only
+`pressure` and `garbage_collection` make the decisions. Unused images are removed before any pod is evicted, and only
 one pod is evicted in each round.
 """
 
@@ -11,28 +11,29 @@ import logging
 import math
 import os
 import time
-from collections.abc import Callable, Collection, Coroutine, Mapping, Sequence
-from contextlib import suppress
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from knarr.kits.shares import TENANT
 from knarr.kits.tasks import TaskSet, report_healthy
-from knarr.kits.tree import disk_usage
 
 from .. import metrics
+from ..config import AgentConfig
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups, root_path
 from ..images import garbage_collection
 from ..images.garbage_collection import Record
-from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
+from ..local_volumes import LocalVolumes
+from ..pods.podspec import NodeFacts, cgroup
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Runtime, RuntimeCallError
-from ..volumes.disk_queue import SCANNERS, in_disk_thread
 from . import pressure
-from .machine import Machine, measure
+from .disk_accounting import DiskAccounting
+from .machine import measure, unreserved
 from .pressure import Seen, Usage
+from .status import NodeStatus
 
 log = logging.getLogger(__name__)
 
@@ -50,32 +51,30 @@ def filesystem(folder: str | Path) -> tuple[Seen, Seen]:
 
 
 class Housekeeper:
-    """thresholds: by signal, as a kubelet's evictionHard. changed(): the node's conditions are others now. kept():
-    names of images that are never removed. reserved_memory: bytes that pods cannot use."""
-
     def __init__(
         self,
+        config: AgentConfig,
         runtime: Runtime,
         workers: Callable[[], Sequence[PodWorker]],
         facts: Callable[[], NodeFacts],
         recorder: NodeRecorder,
         cgroups: Cgroups | None,
-        data_dir: Path,
-        thresholds: Mapping[str, str],
-        kept: Callable[[], Collection[str]],
-        changed: Callable[[], None],
-        reserved_memory: int = 0,
+        volumes: LocalVolumes,
+        node: NodeStatus,
+        pressures: pressure.Pressures,
+        remove_dead_containers: Callable[[], Awaitable[None]],
     ) -> None:
-        self._reserved_memory = reserved_memory
         self._runtime, self._workers, self._facts, self._recorder = runtime, workers, facts, recorder
-        self._cgroups, self._data_dir, self._thresholds = cgroups, data_dir, thresholds
-        self._kept, self._changed = kept, changed
+        self._config, self._cgroups, self._node = config, cgroups, node
+        self._thresholds = pressure.THRESHOLDS if config.eviction_hard is None else config.eviction_hard
+        self._remove_dead_containers = remove_dead_containers
+        self._disk = DiskAccounting(facts, volumes)
         self._images: dict[str, Record] = {}
         self._tasks = TaskSet("eviction")
         self._scans: dict[str, asyncio.Task[bool | None]] = {}
         self._collected = -math.inf
-        self.pressures = pressure.Pressures()
-        for signal in (*thresholds, pressure.POD_LIMIT, pressure.CONTAINER_LIMIT, pressure.EMPTY_DIR_LIMIT):
+        self.pressures = pressures
+        for signal in (*self._thresholds, pressure.POD_LIMIT, pressure.CONTAINER_LIMIT, pressure.EMPTY_DIR_LIMIT):
             metrics.EVICTIONS.start(signal)
 
     async def run(self) -> None:
@@ -94,7 +93,8 @@ class Housekeeper:
         now = time.monotonic()
         signals = pressure.met(self._thresholds, seen)
         if self.pressures.observe(signals, now):
-            self._changed()
+            self._node.look()
+        self._disk.record_users(self._workers())
         if now - self._collected >= COLLECT_SECONDS:
             self._collected = now
             await self._collect(garbage_collection.to_free(seen["imagefs.available"]))
@@ -118,82 +118,61 @@ class Housekeeper:
 
     async def _enforce_limits(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> bool:
         """Returns whether the pod was evicted."""
-        if why := pressure.over_limit(await self._scan_pod(worker, stats)):
+        if why := pressure.over_limit(await self._disk.pod_usage(worker, stats)):
             worker.evict(*why)
         return why is not None and not pressure.is_critical(worker.pod)
 
-    async def _scan_pod(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
-        """Needs a task of its own, which then works for the pod's namespace."""
-        TENANT.set(worker.pod["metadata"]["namespace"])
-        return await in_disk_thread(partial(self._disk_usage, worker, stats), SCANNERS)
+    async def _directories(self) -> dict[str, Path]:
+        images, data_dir = await self._runtime.image_filesystem(), self._config.data_dir
+        return {"nodefs": data_dir, "imagefs": data_dir if images is None else Path(images.mountpoint)}
 
     async def _measure(self) -> dict[str, Seen]:
-        machine: Machine = measure(self._data_dir)
-        seen = {
-            pressure.MEMORY: Seen(self._memory_available(machine), machine.memory),
-            pressure.PIDS: Seen(machine.pids_max - machine.pids, machine.pids_max),
-        }
-        images = await self._runtime.image_filesystem()
-        places = {"nodefs": self._data_dir, "imagefs": self._data_dir if images is None else Path(images.mountpoint)}
-        for name, place in places.items():
-            seen[f"{name}.available"], seen[f"{name}.inodesFree"] = filesystem(place)
-        # Some filesystems have as many inodes as are asked for.
+        machine = measure(self._config.data_dir)
+        memory, pids = machine.memory_available, machine.pids_max - machine.pids
+        if self._cgroups is not None:  # The pods can reach the limits of their cgroup while the machine has room.
+            facts, limits = self._facts(), unreserved(machine, self._config)
+            root = root_path(facts.instance, facts.cgroup_driver)
+            if limits["pid"] > machine.pids_max // 2:  # With fewer, a percentage of the machine's is met too early.
+                pids = min(pids, max(limits["pid"] - self._cgroups.processes(root), 0))
+            if limits["memory"] < machine.memory:
+                memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
+        seen = {pressure.MEMORY: Seen(memory, machine.memory), pressure.PIDS: Seen(pids, machine.pids_max)}
+        for name, directory in (await self._directories()).items():
+            seen[f"{name}.available"], seen[f"{name}.inodesFree"] = filesystem(directory)
+        # Some file systems allocate inodes on demand, and report a capacity of 0.
         return {name: one for name, one in seen.items() if one.capacity}
-
-    def _memory_available(self, machine: Machine) -> int:
-        """With a reservation, the pods can reach the limit of their cgroup while the machine still has memory."""
-        if not self._reserved_memory or self._cgroups is None:
-            return machine.memory_available
-        facts = self._facts()
-        used = self._cgroups.working_set(root_path(facts.instance, facts.cgroup_driver))
-        return min(machine.memory_available, max(machine.memory - self._reserved_memory - used, 0))
 
     async def _reclaim(
         self, signal: str, seen: Mapping[str, Seen], running: Sequence[PodWorker], stats: Mapping[str, ContainerStats]
     ) -> None:
-        name = pressure.resource(signal)
+        name, capacity = pressure.resource(signal), seen[signal].capacity
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")
         if pressure.condition(signal) == pressure.DISK_PRESSURE:
-            for worker in self._workers():
-                await worker.remove_dead()
+            await self._remove_dead_containers()
             if await self._collect(math.inf) and not pressure.met(self._thresholds, await self._measure()):
                 return
-            usages = await asyncio.gather(*(self._scan_pod(worker, stats) for worker in running))
+            usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
+            directories = await self._directories()
+            disk, images = directories[signal.partition(".")[0]], directories["imagefs"]
+            excess = await self._disk.namespace_excess(disk, images, capacity, name == "inodes", self._workers(), stats)
         else:
-            usages = [self._usage(worker, stats) for worker in running]
-        by_pod = {id(usage.pod): worker for usage, worker in zip(usages, running, strict=True)}
-        for usage in pressure.rank(signal, usages):
-            if not pressure.is_critical(usage.pod):
-                text = pressure.message(signal, self._thresholds, seen, usage)
-                by_pod[id(usage.pod)].evict(signal, text, disruption=True)
-                return
+            usages, excess = [self._usage(worker, stats) for worker in running], Counter()
+            for usage in usages if signal == pressure.PIDS else ():
+                excess[usage.namespace] += usage.processes
+        if victims := pressure.select_victims(pressure.rank(signal, usages), excess, capacity):
+            worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
+            worker.evict(signal, pressure.message(signal, self._thresholds, seen, victims[0]), disruption=True)
+            return
         log.warning("no pod to evict: resource=%s", name)
+        for namespace, _ in excess.most_common(1):
+            text = f"No pod can be evicted to reclaim {name}. The namespace {namespace} uses the most"
+            self._recorder.node("Warning", "NoPodToEvict", text)
 
     def _usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
         """Of memory and process ids."""
         memory = {c.name: stats[c.id].working_set for c in worker.containers.values() if c.id in stats}
         processes = self._cgroups.processes(cgroup(worker.pod, self._facts())) if self._cgroups is not None else 0
         return Usage(worker.pod, memory, processes=processes)
-
-    def _disk_usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
-        facts, pod = self._facts(), worker.pod
-        disk: dict[str, int] = {}
-        for container in list(worker.containers.values()):
-            if (used := stats.get(container.id)) is not None:
-                logs = disk_usage(log_dir(facts, pod) / container.name)
-                disk[container.name] = used.writable + logs
-        folder = pod_dir(facts, pod) / "volumes" / "kubernetes.io~empty-dir"
-        on_disk = [
-            v["name"]
-            for v in pod["spec"].get("volumes") or ()
-            if "emptyDir" in v and (v["emptyDir"] or {}).get("medium") != "Memory"
-        ]
-        volumes = sum(disk_usage(folder / name) for name in on_disk)
-        # Containers can also write to their hosts file and their termination messages.
-        volumes += disk_usage(pod_dir(facts, pod) / "containers")
-        with suppress(FileNotFoundError):
-            volumes += hosts_path(facts, pod).lstat().st_blocks * 512
-        return Usage(pod, disk=disk, volumes=volumes)
 
     async def _collect(self, wanted: float) -> bool:
         """Remove unused images to free `wanted` bytes. Returns whether any was removed."""
@@ -202,9 +181,11 @@ class Housekeeper:
         named = {name: image.id for image in images for name in (image.id, *image.tags, *image.digests)}
         used = {named.get(name, name) for c in await self._runtime.containers() for name in (c.image, c.image_ref)}
         self._images = garbage_collection.recorded(self._images, images, used, now)
+        kept = {self._config.sandbox_image, *self._node.loaded}
+        self._disk.record_images(images, kept)
         if not wanted:
             return False
-        going = garbage_collection.chosen(images, self._images, self._kept(), wanted, now)
+        going = garbage_collection.chosen(images, self._images, kept, wanted, now)
         removed = []
         for image in going:
             name = (*image.tags, image.id)[0]

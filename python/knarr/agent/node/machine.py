@@ -81,13 +81,14 @@ def extended_changes(status: Mapping[str, Any]) -> dict[str, str | None]:
 
 
 def unreserved(machine: Machine, config: AgentConfig) -> dict[str, int]:
-    """Capacity less system_reserved, by resource: millicores, bytes and process ids."""
+    """Capacity less system_reserved, by resource: millicores, bytes and process ids. By default, a tenth of the
+    process ids is reserved."""
     reserved = config.system_reserved
     return {
         "cpu": machine.cpus * 1000 - milli(amount(reserved, "cpu")),
         "memory": machine.memory - whole(amount(reserved, "memory")),
         "ephemeral-storage": machine.disk - whole(amount(reserved, "ephemeral-storage")),
-        "pid": machine.pids_max - whole(amount(reserved, "pid")),
+        "pid": machine.pids_max - (whole(amount(reserved, "pid")) if "pid" in reserved else machine.pids_max // 10),
     }
 
 

@@ -7,7 +7,6 @@ pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -33,6 +32,8 @@ _CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
 _RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
 CRITICAL_PRIORITY = 2_000_000_000
 MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
+HOG_FRACTION, MODEST_FRACTION = 0.10, 0.05
+"""Fractions of a resource's capacity that a namespace uses beyond its requests; see `select_victims`."""
 TRANSITION_SECONDS = 300.0
 """How long a pressure is reported after it has ended."""
 
@@ -102,23 +103,28 @@ class Usage:
 
 def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
-    are not counted per pod: disk usage stands for them. Nobody requests process ids: a namespace that has most of
-    them counts as above its requests."""
-    pods = list(pods)
-    processes: Counter[str] = Counter()
-    for each in pods:
-        processes[each.namespace] += each.processes
+    are not counted per pod: disk usage stands for them."""
 
     def order(usage: Usage) -> tuple[bool, int, int]:
         priority = usage.pod["spec"].get("priority") or 0
         if signal == PIDS:
-            return processes[usage.namespace] <= processes.total() / 2, priority, -usage.processes
+            return False, priority, -usage.processes
         name = "memory" if signal == MEMORY else "ephemeral-storage"
         used = sum(usage.memory.values()) if signal == MEMORY else usage.total_disk
         over = used - pod_total(usage.pod["spec"], "requests")[name]
         return over <= 0, priority, -over
 
     return sorted(pods, key=order)
+
+
+def select_victims(ranked: Sequence[Usage], excess: Mapping[str, int], capacity: int) -> list[Usage]:
+    """If a namespace hogs the resource, put its pods first and leave out those of modest namespaces. They are spared
+    even if the hog has no pod to evict. `excess` is what each namespace uses beyond its requests."""
+    victims = [usage for usage in ranked if not is_critical(usage.pod)]
+    if max(excess.values(), default=0) < capacity * HOG_FRACTION:
+        return victims
+    large = (usage for usage in victims if excess.get(usage.namespace, 0) >= capacity * MODEST_FRACTION)
+    return sorted(large, key=lambda usage: -excess[usage.namespace])
 
 
 def binary(value: int) -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
 from typing import Any
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
@@ -34,18 +35,18 @@ class QosGroups:
         driver: CgroupDriver,
         unreserved: Callable[[], Mapping[str, int]],
         pods: Callable[[], Iterable[Mapping[str, Any]]],
-        limit_pids: bool = False,
+        pods_changed: Latch,
     ) -> None:
         self._cgroups, self._instance, self._driver = cgroups, instance, driver
-        self._unreserved, self._pods, self._limit_pids = unreserved, pods, limit_pids
+        self._unreserved, self._pods, self._pods_changed = unreserved, pods, pods_changed
         self._applied: dict[str, Settings] = {}
-        self.changed = Latch()
 
     def _desired(self) -> dict[str, Settings]:
         instance, driver, total = self._instance, self._driver, self._unreserved()
         burstable = sum(pod_total(p["spec"], "requests")["cpu"] for p in self._pods() if qos_class(p) == "Burstable")
         memory = total["memory"] if self._cgroups.has("memory") else 0
-        everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), total["pid"] if self._limit_pids else None
+        pids = total["pid"] if self._cgroups.has("pids") else None
+        everything = Limits(cpu_shares=shares(total["cpu"]), memory=memory), pids
         return {
             root_path(instance, driver): everything,
             class_path(instance, "Guaranteed", driver): everything,
@@ -54,9 +55,10 @@ class QosGroups:
         }
 
     async def prepare(self) -> None:
-        """Create the top group before any pod: its files show what the kernel supports. Raises OSError."""
+        """Create the top group before any pod: its files show what the kernel supports."""
         path = root_path(self._instance, self._driver)
-        await self._apply(path, self._desired()[path])
+        with suppress(OSError):  # `run` retries and reports it.
+            await self._apply(path, self._desired()[path])
 
     async def sync(self) -> None:
         """Create the groups and write what has changed. Raises OSError."""
@@ -76,4 +78,4 @@ class QosGroups:
             else:
                 report_healthy()
             await asyncio.sleep(BATCH_SECONDS)
-            await self.changed.wait(SYNC_SECONDS)
+            await self._pods_changed.wait(SYNC_SECONDS)

@@ -10,13 +10,13 @@ import asyncio
 import contextlib
 import logging
 import platform
-import socket
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any
 
 from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
+from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
 from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
@@ -30,7 +30,6 @@ from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
 from .duplicate import copy_error, foreign_address, is_renewed
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
-from .machine import Machine as Machine
 from .machine import allocatable, capacity, extended_changes, measure
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
 from .used_ports import ANNOTATION
@@ -161,15 +160,20 @@ def pod_cidrs(node: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 class NodeStatus:
-    """network_missing(): why the pod network is missing, or "" (called at each check). runtime: set once it runs. The
-    node registers before that, to get its range of pod addresses in the meantime."""
+    """The node registers before `runtime` is resolved, to get its range of pod addresses in the meantime."""
 
-    def __init__(self, client: Client, config: AgentConfig, network_missing: Callable[[], str]) -> None:
-        self._client, self._config = client, config
-        self._network_missing = network_missing
-        self.runtime: Runtime | None = None
-        self.pressures: Callable[[], Collection[str]] = tuple
-        self.listening: Callable[[], str] = str
+    def __init__(
+        self,
+        client: Client,
+        config: AgentConfig,
+        configured_cidrs: Callable[[], Collection[str]],
+        *,
+        runtime: asyncio.Future[Runtime] | None = None,
+        pressures: Callable[[], Collection[str]] = tuple,
+        used_ports: Callable[[], str] = str,
+    ) -> None:
+        self._client, self._config, self._configured_cidrs = client, config, configured_cidrs
+        self._runtime, self._pressures, self._used_ports = runtime, pressures, used_ports
         self._look = asyncio.Event()
         self.health = TaskHealth(self.look)
         self.shutting_down = False
@@ -185,6 +189,31 @@ class NodeStatus:
         self.heartbeat = Heartbeat(config, lambda: "" if self._deleted else self.node["metadata"]["uid"])
         self.displaced = asyncio.Event()
         self.displacement: AgentError | None = None
+
+    @property
+    def runtime(self) -> Runtime | None:
+        return self._runtime.result() if self._runtime is not None and self._runtime.done() else None
+
+    async def watch(self, client: Client, listeners: Collection[Callable[[dict[str, Any]], None]]) -> None:
+        """Watch the Node for changes by others, and pass them to the listeners."""
+
+        def on_change(event: str, node: dict[str, Any], _before: object) -> None:
+            if event == "DELETED":
+                self.gone()
+                return
+            for listener in (self.seen, *listeners):
+                listener(node)
+
+        selector = f"metadata.name={self._config.node_name}"
+        await Informer(client, NODES, ObjectSink(on_change), field_selector=selector).run()
+
+    def _network_problem(self) -> str:
+        if not self._config.own_network or self._configured_cidrs():
+            return ""
+        if self.pod_ranges():
+            return "container runtime network not ready: the pod network is not configured yet"
+        why = "no pod CIDR is left for this node" if self.lacks_range() else "the node has no pod CIDR yet"
+        return f"container runtime network not ready: {why}"
 
     def allocatable(self) -> Mapping[str, str]:
         return allocatable(self.machine, self._config)
@@ -226,7 +255,7 @@ class NodeStatus:
     async def _status(self, heartbeat: bool) -> dict[str, Any]:
         config = self._config
         self.machine = measure(config.data_dir)
-        not_ready = self._network_missing()
+        not_ready = self._network_problem()
         images: list[Image] = []
         info = RuntimeInfo("unknown", "unknown", ready=False)
         if self.runtime is None:
@@ -273,7 +302,7 @@ class NodeStatus:
 
     def _conditions(self, runtime_problem: str, heartbeat: bool) -> list[dict[str, Any]]:
         old = (self.node.get("status") or {}).get("conditions") or []
-        fresh = conditions(self.pressures(), "; ".join(filter(None, (self._agent_problem(), runtime_problem))))
+        fresh = conditions(self._pressures(), "; ".join(filter(None, (self._agent_problem(), runtime_problem))))
         # A node on which nothing ever failed has exactly a kubelet's conditions.
         if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
             fresh.insert(-1, tasks_condition(self.health.failures))
@@ -418,7 +447,7 @@ class NodeStatus:
         patch = {k: v for k, v in status.items() if old.get(k) != v}
         if not due and _told(old.get("conditions") or [], status["conditions"]):
             patch.pop("conditions", None)
-        told = {ANNOTATION: self.listening()}
+        told = {ANNOTATION: self._used_ports()}
         more = {} if told.items() <= self._annotations.items() else {"metadata": {"annotations": told}}
         # The server prints quantities in its own form; what only differs in form is not told again and again.
         if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._same_amounts(old, patch):
@@ -474,8 +503,3 @@ def _told(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
 
 def _is_ready(status: Mapping[str, Any]) -> bool:
     return any(c["type"] == "Ready" and c["status"] == "True" for c in status["conditions"])
-
-
-def default_node_name() -> str:
-    """The machine's name in the form of a Node's name: lower case."""
-    return socket.gethostname().lower()

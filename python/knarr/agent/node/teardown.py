@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import shutil
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 from knarr.kits import tree
@@ -53,8 +53,8 @@ async def _sandboxes(config: AgentConfig) -> None:
         config.cri_endpoint or (own.endpoint if own is not None else ""), partial(pods_on_disk, config)
     )
     try:
-        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
-        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
+        collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
+        sandboxes = await end_sandboxes(runtime, {AGENT: instance_id(config)}, collect_logs)
         if own is not None:
             for sandbox in sandboxes:
                 own.remove_shim_socket(sandbox.id)
@@ -73,18 +73,18 @@ async def _docker(config: AgentConfig) -> None:
     await answering(config.docker_endpoint)
     runtime = runtime_of(config)
     try:
-        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
-        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
+        collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
+        await end_sandboxes(runtime, {AGENT: instance_id(config)}, collect_logs)
     finally:
         await runtime.close()
     await asyncio.to_thread(registries.remove_docker_certificates)
 
 
 async def end_sandboxes(
-    runtime: Runtime, sandboxes: list[Sandbox], collect_logs: Callable[[], Awaitable[None]]
-) -> None:
-    """Containers get SIGTERM and two seconds, then their logs are collected and everything is removed. Raises
-    RuntimeCallError if something could not be removed."""
+    runtime: Runtime, labels: Mapping[str, str], collect_logs: Callable[[], Awaitable[None]]
+) -> Sequence[Sandbox]:
+    """Remove the sandboxes with these labels, and return them. Their containers get SIGTERM and two seconds to exit.
+    Raises RuntimeCallError if something could not be removed."""
     limit = asyncio.Semaphore(PARALLEL)
 
     async def stop(container_id: str) -> None:
@@ -96,8 +96,7 @@ async def end_sandboxes(
             await runtime.stop_sandbox(sandbox_id)
             await runtime.remove_sandbox(sandbox_id)
 
-    ids = {s.id for s in sandboxes}
-    containers = [c for c in await runtime.containers() if c.sandbox_id in ids]
+    sandboxes, containers = await runtime.sandboxes(labels), await runtime.containers(labels)
     await asyncio.gather(*(stop(c.id) for c in containers))
     await collect_logs()
     results = await asyncio.gather(*(remove(s.id) for s in sandboxes), return_exceptions=True)
@@ -106,6 +105,7 @@ async def end_sandboxes(
         log.error("could not remove a sandbox: error=%s", error)
     if failed:
         raise RuntimeCallError(f"{len(failed)} sandboxes could not be removed: {failed[0]}")
+    return sandboxes
 
 
 def remove_folders(config: AgentConfig) -> None:

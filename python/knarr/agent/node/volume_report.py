@@ -6,7 +6,6 @@ exists, which then outlasts the node's own records.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
 from typing import Any
 
@@ -21,10 +20,10 @@ ANNOTATION = "knarr.dev/created-volumes"
 
 
 class VolumeReport:
-    def __init__(self, client: Client, node_name: str, volumes: LocalVolumes) -> None:
+    def __init__(self, client: Client, node_name: str, volumes: LocalVolumes, volumes_changed: Latch) -> None:
         self._client, self._node_name, self._volumes = client, node_name, volumes
         self._reported = ""
-        self._due = Latch()
+        self._due = volumes_changed
 
     def seen(self, node: Mapping[str, Any]) -> None:
         """The Node may have lost the list, for example because it was created again."""
@@ -35,8 +34,6 @@ class VolumeReport:
 
     async def run(self) -> None:
         """Raises ApiError, OSError."""
-        loop = asyncio.get_running_loop()
-        self._volumes.changed = lambda: loop.call_soon_threadsafe(self._due.set)
         await in_disk_thread(self._volumes.scan)
         while True:
             names = ",".join(await in_disk_thread(self._volumes.names))

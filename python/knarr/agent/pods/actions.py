@@ -7,11 +7,12 @@ import logging
 import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from knarr.kits.shares import FairSlots
 from knarr.kits.tasks import Backoff, Latch, TaskSet
 
 from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
@@ -23,7 +24,7 @@ from .hooks import HookError, run_hook
 from .limits import PodSize
 from .observed import CrashBackoff, Failure, Rejection, deleting
 from .pleg import SETTLE_SECONDS
-from .podspec import cgroup, dns_warnings, every_container, pod_dir, referenced
+from .podspec import cgroup, dns_warnings, every_container, pod_dir
 from .probes import ContainerProbes
 from .referenced_objects import check_node_affinity, sources, volume_of
 from .resize_actions import Resizer
@@ -68,6 +69,7 @@ class PodActions:
         self, shared: Shared, pod: dict[str, Any], sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
     ) -> None:
         self.uid: str = pod["metadata"]["uid"]
+        self.namespace: str = pod["metadata"]["namespace"]
         self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
         self._resizer = Resizer(shared, self.uid, pod, self._restart, lambda *words: self._tell("Normal", *words))
         self.pod = pod = self._resizer.view(pod)
@@ -88,7 +90,6 @@ class PodActions:
         self._action_error: BaseException | None = None
         self._cleaned = False
         self._gone = False
-        self._wanted = referenced(pod)
         self._size = PodSize(pod)
         self._volumes = PodVolumes(self._context(), shared.pools)
         self._reporter = Reporter(shared.client, pod)
@@ -127,7 +128,7 @@ class PodActions:
         return any(
             (volume.get("persistentVolumeClaim") or {}).get("claimName") == claim
             for pod in self._shared.running_pods()
-            if pod["metadata"]["namespace"] == self.pod["metadata"]["namespace"]
+            if pod["metadata"]["namespace"] == self.namespace
             and pod["metadata"]["uid"] != self.uid
             and not deleting(pod)
             for volume in pod["spec"].get("volumes") or ()
@@ -145,7 +146,13 @@ class PodActions:
             newest = max(self.sandboxes.values(), key=lambda s: s.attempt, default=None)
             ips = newest.ips if newest is not None else ()
         return sources(
-            self.pod, shared.objects, self._wanted, shared.services(), shared.allocatable(), ips, shared.host.ips
+            self.pod,
+            shared.objects,
+            self._size.references,
+            shared.services(),
+            shared.allocatable(),
+            ips,
+            shared.host.ips,
         )
 
     def _address(self) -> str:
@@ -155,7 +162,7 @@ class PodActions:
     async def _read_objects(self) -> None:
         """Raises TimeoutError."""
         async with self._shared.pools.loop_seconds.computing():
-            self._shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+            self._shared.objects.use(self.uid, self.namespace, self._size.references)
         await self._shared.objects.synced(self.uid)
 
     def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
@@ -261,10 +268,8 @@ class PodActions:
             self._tell("Warning", "DNSConfigForming", warning)
         try:
             spec = self._starter.box(self.pod, facts, attempt)
-            if shared.cgroups is not None:
-                await asyncio.to_thread(
-                    shared.cgroups.create, spec.cgroup_parent, pod_limits(self.pod), facts.pod_max_pids
-                )
+            if shared.pid_shares is not None:
+                await shared.pid_shares.configure_pod(spec.cgroup_parent, pod_limits(self.pod))
             self._starter.prepare_pod(self.pod, facts)
             spec = replace(spec, runtime_handler=await self._runtime_handler())
             sandbox_id = await shared.runtime.run_sandbox(spec)
@@ -396,8 +401,8 @@ class PodActions:
         if hook:
             self._runs[container.id].post_start = True
         self._take(replace(container, sandbox_id=sandbox.id))
-        if shared.ended_unseen(container.id):
-            self._tasks.spawn(shared.look(self, container.id), f"ended/{name}")
+        if shared.pleg.ended_unseen(container.id):
+            self._tasks.spawn(shared.pleg.await_exit(self, container.id), f"ended/{name}")
         if hook:
             self._latch.set()
             await self._post_start(spec, container, hook)
@@ -427,9 +432,15 @@ class PodActions:
                 return True
         return False
 
+    async def _run_hook(
+        self, pool: FairSlots, hook: Mapping[str, Any], spec: Mapping[str, Any], container_id: str
+    ) -> None:
+        async with nullcontext() if "sleep" in hook else pool.hold():
+            await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
+
     async def _post_start(self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]) -> None:
         try:
-            await run_hook(self._shared.runtime, hook, spec, container.id, self._address())
+            await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
             log.info("postStart failed: container=%s error=%s", spec["name"], error)
             self._tell("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
@@ -496,7 +507,7 @@ class PodActions:
     ) -> None:
         try:
             async with asyncio.timeout(grace):
-                await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
+                await self._run_hook(self._shared.pools.pre_stop_hooks, hook, spec, container_id)
         except (HookError, TimeoutError) as error:
             log.info("preStop failed: container=%s error=%s", spec["name"], str(error) or "the grace period is over")
             self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
@@ -520,6 +531,7 @@ class PodActions:
         """A pod that has ended may stay in the API for good."""
         self._shared.objects.forget(self.uid)
         self._shared.tokens.forget(self.uid)
+        self._shared.images.forget(self.uid)
         self._size.release(self._shared.pools)
         self._volumes.release()
 
@@ -531,5 +543,4 @@ class PodActions:
             await self._remove_sandbox(sandbox_id)
         await self._shared.logs.remove_pod(self.uid)
         self._release_shares()
-        self._shared.images.forget(self.uid)
         self.finished = True

@@ -5,7 +5,7 @@ Source: Kubernetes 1.34, pkg/kubelet/lifecycle/predicate.go, pkg/kubelet/sysctl.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -47,51 +47,73 @@ def demands(pod: Mapping[str, Any]) -> Demands:
     return Demands(tuple(requests[name] for name in RESOURCES), frozenset(host_ports(pod["spec"])))
 
 
+@dataclass(frozen=True)
+class Request:
+    pod: Mapping[str, Any]
+    node: Mapping[str, Any]
+    own: Demands
+    others: Sequence[Demands]  # of the admitted pods that have not ended
+
+
+Handler = Callable[[Request], Rejection | None]
+
+
+def check_os(request: Request) -> Rejection | None:
+    if (request.pod["metadata"].get("labels") or {}).get(OS_LABEL, "linux") != "linux":
+        text = f"Failed to admit pod as the `{OS_LABEL}` label doesn't match node label"
+        return Rejection("PodOSSelectorNodeLabelDoesNotMatch", text)
+    if (request.pod["spec"].get("os") or {}).get("name", "linux") != "linux":
+        return Rejection("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS")
+    return None
+
+
+def check_resources(request: Request) -> Rejection | None:
+    allocatable = request.node["status"].get("allocatable") or {}
+    if len(request.others) >= (capacity := whole(amount(allocatable, "pods"))):
+        return _insufficient("pods", 1, len(request.others), capacity)
+    for index, name in enumerate(RESOURCES):
+        if wanted := request.own.requests[index]:
+            used = sum(other.requests[index] for other in request.others)
+            capacity = (milli if name == "cpu" else whole)(amount(allocatable, name))
+            if wanted + used > capacity:
+                return _insufficient(name, wanted, used, capacity)
+    for name, wanted in pod_total(request.pod["spec"], "requests").items():
+        if name.startswith("hugepages-") and wanted > (capacity := whole(amount(allocatable, name))):
+            return _insufficient(name, wanted, 0, capacity)
+    return None
+
+
+def check_placement(request: Request) -> Rejection | None:
+    node, ports, placement = request.node, request.own.ports, Placement(request.pod["spec"])
+    if not placement.selects(node["metadata"]["name"], node["metadata"].get("labels")):
+        return _predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
+    if ports and _collide(ports, {taken for other in request.others for taken in other.ports}):
+        return _predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
+    if not placement.tolerates((node.get("spec") or {}).get("taints"), "NoExecute"):
+        return _predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
+    return None
+
+
+def check_sysctls(request: Request, allowed_unsafe: tuple[str, ...] = ()) -> Rejection | None:
+    prefixes = tuple(pattern[:-1] for pattern in allowed_unsafe if pattern.endswith("*"))
+    for name in sysctls(request.pod):
+        if name not in SAFE_SYSCTLS + allowed_unsafe and not name.startswith(prefixes):
+            return Rejection("SysctlForbidden", f'forbidden sysctl: "{name}" not allowlisted')
+    return None
+
+
+FIT_HANDLERS: tuple[Handler, ...] = (check_os, check_resources, check_placement)
+
+
 def admit(
     pod: Mapping[str, Any],
     node: Mapping[str, Any],
     others: Iterable[Demands],
-    unsafe_sysctls: tuple[str, ...] = (),
-    own: Demands | None = None,
+    handlers: Sequence[Handler] = (*FIT_HANDLERS, check_sysctls),
 ) -> Rejection | None:
-    """None: it may run. node: the Node object; others: the pods that were admitted before and have not ended; own: the
-    pod's resources, if known.
-
-    The message is that of the Event; the status has `Pod was rejected: ` before it.
-    """
-    if (pod["metadata"].get("labels") or {}).get(OS_LABEL, "linux") != "linux":
-        text = f"Failed to admit pod as the `{OS_LABEL}` label doesn't match node label"
-        return Rejection("PodOSSelectorNodeLabelDoesNotMatch", text)
-    if (pod["spec"].get("os") or {}).get("name", "linux") != "linux":
-        return Rejection("PodOSNotSupported", "Failed to admit pod as the OS field doesn't match node OS")
-    others = list(others)
-    allocatable = node["status"].get("allocatable") or {}
-    capacity = whole(amount(allocatable, "pods"))
-    if len(others) + 1 > capacity:
-        return _insufficient("pods", 1, len(others), capacity)
-    own = own or demands(pod)
-    for n, name in enumerate(RESOURCES):
-        wanted = own.requests[n]
-        if not wanted:
-            continue
-        used = sum(other.requests[n] for other in others)
-        capacity = (milli if name == "cpu" else whole)(amount(allocatable, name))
-        if wanted + used > capacity:
-            return _insufficient(name, wanted, used, capacity)
-    for name, wanted in pod_total(pod["spec"], "requests").items():
-        if name.startswith("hugepages-") and wanted > (capacity := whole(amount(allocatable, name))):
-            return _insufficient(name, wanted, 0, capacity)
-    placement = Placement(pod["spec"])
-    if not placement.selects(node["metadata"]["name"], node["metadata"].get("labels")):
-        return _predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
-    if own.ports and _collide(own.ports, {taken for other in others for taken in other.ports}):
-        return _predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
-    if not placement.tolerates((node.get("spec") or {}).get("taints"), "NoExecute"):
-        return _predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
-    for name in sysctls(pod):
-        if not _sysctl_allowed(name, unsafe_sysctls):
-            return Rejection("SysctlForbidden", f'forbidden sysctl: "{name}" not allowlisted')
-    return None
+    """Return the first rejection by a handler, or None if the pod may run."""
+    request = Request(pod, node, demands(pod), list(others))
+    return next(filter(None, (handler(request) for handler in handlers)), None)
 
 
 def _predicate(name: str, reason: str) -> Rejection:
@@ -107,9 +129,3 @@ def _collide(ports: Iterable[tuple[str, str, int]], taken: set[tuple[str, str, i
     """Each is (address, protocol, port); the address "" stands for all."""
     anywhere = {port[1:] for port in taken}
     return any(port in taken or ("", *port[1:]) in taken or (not port[0] and port[1:] in anywhere) for port in ports)
-
-
-def _sysctl_allowed(name: str, unsafe: tuple[str, ...]) -> bool:
-    if name in SAFE_SYSCTLS:
-        return True
-    return any(name == p or (p.endswith("*") and name.startswith(p[:-1])) for p in unsafe)

@@ -9,7 +9,7 @@ from typing import Any
 from knarr.kits.tasks import describe_error
 
 from ..runtime import Runtime, RuntimeCallError
-from .probe_requests import BODY_BYTES_MAX, PLAIN, http_get, resolve_port, target_host
+from .probe_requests import PLAIN, exec_output, http_get, resolve_port, target_host
 
 
 class HookError(Exception):
@@ -40,8 +40,7 @@ async def _run(
                 f"Exec lifecycle hook ({command}) for Container {container['name']!r} failed: {error}"
             ) from None
         if done.code:
-            output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
-            raise HookError(f"command {command} exited with {done.code}: {output}")
+            raise HookError(f"command {command} exited with {done.code}: {exec_output(done)}")
     elif action := handler.get("httpGet"):
         # Hooks have no timeout of their own: the pod's grace period ends them.
         try:

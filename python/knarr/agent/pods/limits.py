@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +17,13 @@ VOLUMES_MAX = 1000
 MOUNTS_MAX = 10_000
 REFERENCES_MAX = 1000
 TOKENS_MAX = 100
+WORKER_BYTES = 32 << 10
+
+
+def memory_bytes(pod: Mapping[str, Any]) -> int:
+    """Estimate the memory of a pod and its worker. Counting in JSON text is much faster than walking the object."""
+    text = json.dumps(pod)
+    return WORKER_BYTES + len(text) + 200 * text.count("{") + 80 * (text.count(",") + text.count("["))
 
 
 class PodSize:
@@ -26,16 +34,19 @@ class PodSize:
         containers, volumes = every_container(pod), pod["spec"].get("volumes") or ()
         mounts = [mount for container in containers for mount in container.get("volumeMounts") or ()]
         sources = (source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ())
+        self.references = referenced(pod)
         counts = (
             ("containers", len(containers), CONTAINERS_MAX),
             ("init containers", len(pod["spec"].get("initContainers") or ()), INIT_CONTAINERS_MAX),
             ("volumes", len(volumes), VOLUMES_MAX),
             ("volume mounts", len(mounts), MOUNTS_MAX),
-            ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in referenced(pod)), REFERENCES_MAX),
+            ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in self.references), REFERENCES_MAX),
             ("projected tokens", sum("serviceAccountToken" in source for source in sources), TOKENS_MAX),
         )
         beyond = (f"the pod has {count} {what}; the limit is {limit}" for what, count, limit in counts if count > limit)
         self.excess = next(beyond, "")
+        if self.excess:  # No ephemeral container starts, so their objects are not needed.
+            self.references = referenced({**pod, "spec": {**pod["spec"], "ephemeralContainers": []}})
         self._containers = len(containers)
         self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
 

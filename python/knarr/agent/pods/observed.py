@@ -77,6 +77,7 @@ class Observed:
     sandbox_retry_at: float = 0.0
     volumes_ready: bool = True
     volumes_failed: bool = False
+    beyond_limit: bool = False
     cleaned: bool = False
     gone: bool = False
     restarting: frozenset[str] = frozenset()
@@ -114,3 +115,7 @@ def _rfc3339(second: int) -> str:
 
 def deleting(pod: Mapping[str, Any]) -> bool:
     return bool(pod["metadata"].get("deletionTimestamp"))
+
+
+def is_finished(pod: Mapping[str, Any]) -> bool:
+    return (pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")

@@ -10,7 +10,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from knarr.kits.tasks import Backoff, TaskSet, report_failure, report_healthy
@@ -42,15 +42,23 @@ class Worker(Protocol):
     def saw_container(self, container: Container) -> None: ...
 
 
+@dataclass(frozen=True)
+class PodRecords:
+    """The runtime's records of one pod."""
+
+    sandboxes: list[Sandbox] = field(default_factory=list)
+    containers: list[Container] = field(default_factory=list)
+
+
 class Pleg:
-    """workers(): uid -> worker. orphan(uid, sandboxes): called at each list for pods without a worker."""
+    """workers(): uid -> worker. orphan(uid): called at each list for pods without a worker."""
 
     def __init__(
         self,
         runtime: Runtime,
         instance: str,
         workers: Callable[[], Mapping[str, Worker]],
-        orphan: Callable[[str, list[Sandbox]], None],
+        orphan: Callable[[str], None],
     ) -> None:
         self._runtime, self._labels = runtime, {AGENT: instance}
         self._workers, self._orphan = workers, orphan
@@ -60,18 +68,17 @@ class Pleg:
         self._checks = TaskSet("runtime-events")
         self._checking: dict[str, bool] = {}  # by id: whether another event has come since the check began
 
-    async def snapshot(self) -> dict[str, tuple[list[Sandbox], list[Container]]]:
-        """All sandboxes and containers of this node, by pod uid, with all fields. Raises RuntimeCallError."""
-        sandboxes = await self._runtime.sandboxes(self._labels)
-        containers = await self._runtime.containers(self._labels)
-        found: dict[str, tuple[list[Sandbox], list[Container]]] = {}
+    async def snapshot(self, only_uid: str = "") -> dict[str, PodRecords]:
+        """Read the complete records of all pods or of one, by uid. Raises RuntimeCallError."""
+        labels = self._labels | ({POD_UID: only_uid} if only_uid else {})
+        sandboxes, containers = await self._runtime.sandboxes(labels), await self._runtime.containers(labels)
+        found: dict[str, PodRecords] = {}
         for sandbox in sandboxes:
             uid = sandbox.labels.get(POD_UID, sandbox.uid)
-            full = await self._sandbox(sandbox)
-            found.setdefault(uid, ([], []))[0].append(full)
+            found.setdefault(uid, PodRecords()).sandboxes.append(await self._sandbox(sandbox))
         for container in containers:
             uid = container.labels.get(POD_UID, "")
-            found.setdefault(uid, ([], []))[1].append(await self._container(container))
+            found.setdefault(uid, PodRecords()).containers.append(await self._container(container))
         return found
 
     async def _sandbox(self, listed: Sandbox) -> Sandbox:
@@ -119,7 +126,7 @@ class Pleg:
     async def _ended(self, container_id: str) -> None:
         for worker in list(self._workers().values()):
             if container_id in worker.containers:
-                await self._look(worker, container_id)
+                await self.await_exit(worker, container_id)
                 return
             if container_id in worker.sandboxes:
                 await self._look_sandbox(worker, container_id)
@@ -133,11 +140,8 @@ class Pleg:
         started."""
         return self._unknown.pop(container_id, container_id) is None
 
-    async def look(self, worker: Worker, container_id: str) -> None:
+    async def await_exit(self, worker: Worker, container_id: str) -> None:
         """Check a container that is known to have ended, until the runtime's record shows it."""
-        await self._look(worker, container_id)
-
-    async def _look(self, worker: Worker, container_id: str) -> None:
         for delay in SETTLE_SECONDS:
             try:
                 container = await self._runtime.container(container_id)
@@ -207,7 +211,7 @@ class Pleg:
                     raise
                 self._missed = True  # it was removed during the list, which goes on for the other pods
         for uid in sandboxes.keys() - workers.keys() - before.keys():
-            self._orphan(uid, list(sandboxes[uid].values()))
+            self._orphan(uid)
 
     async def _compare(
         self, worker: Worker, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]

@@ -72,7 +72,6 @@ class NodeFacts:
     cgroup_driver: CgroupDriver = "cgroupfs"
     unified: Mapping[str, str] = field(default_factory=dict)
     """The cgroup v2 settings of every container."""
-    pod_max_pids: int | None = None
 
 
 def every_container(pod: Mapping[str, Any]) -> list[Mapping[str, Any]]:

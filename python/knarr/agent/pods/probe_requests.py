@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 from ..pools import threads
+from ..runtime import ExecResult
 
 BODY_BYTES_MAX = 10 << 10
 RESPONSE_BYTES_MAX = 128 << 10
@@ -49,6 +50,10 @@ class _LimitedReader(asyncio.Protocol):
 
     def connection_lost(self, error: Exception | None) -> None:
         self._protocol.connection_lost(error)
+
+
+def exec_output(result: ExecResult) -> str:
+    return (result.stdout[:BODY_BYTES_MAX] + result.stderr[:BODY_BYTES_MAX])[:BODY_BYTES_MAX].decode(errors="replace")
 
 
 def target_host(action: Mapping[str, Any], pod_ip: str) -> str:

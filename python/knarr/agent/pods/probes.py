@@ -23,7 +23,7 @@ from ..pools import Pools
 from ..runtime import Runtime, RuntimeCallError
 from .env import ConfigError, expand_all
 from .observed import ProbeState
-from .probe_requests import BODY_BYTES_MAX, Outcome, grpc_health, http_get, resolve_port, target_host, tcp_connect
+from .probe_requests import Outcome, exec_output, grpc_health, http_get, resolve_port, target_host, tcp_connect
 
 log = logging.getLogger(__name__)
 
@@ -32,6 +32,7 @@ FIRST_RETRY_SECONDS = 0.25
 """After a failed readiness probe of an unready container; doubled each time, up to the period."""
 SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
 """A probe counts once more for this much of its definition, and of its command and output."""
+COMMAND_BYTES_MAX = 256 << 10
 KINDS = ("startup", "readiness", "liveness")
 
 
@@ -183,7 +184,9 @@ async def run_probe(
     if action := spec.get("exec"):
         static = {v["name"]: v.get("value") or "" for v in container.get("env") or ()}
         command = expand_all(action.get("command") or (), static)
-        charge(sum(map(len, command)) // EXEC_BYTES_PER_PROBE)
+        charge((size := sum(map(len, command))) // EXEC_BYTES_PER_PROBE)
+        if size > COMMAND_BYTES_MAX:
+            raise ValueError(f"the command is larger than {COMMAND_BYTES_MAX >> 10} KiB")
         try:
             done = await runtime.exec_sync(target.container_id, command, int(timeout))
         except RuntimeCallError as error:
@@ -191,8 +194,7 @@ async def run_probe(
                 return Outcome(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
             raise
         charge((len(done.stdout) + len(done.stderr)) // EXEC_BYTES_PER_PROBE)
-        output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
-        return Outcome(done.code == 0, output)
+        return Outcome(done.code == 0, exec_output(done))
     if action := spec.get("httpGet"):
         host, port = target_host(action, target.ip), resolve_port(action["port"], container)
         reached = await runtime.probe_tcp(host, port, timeout)

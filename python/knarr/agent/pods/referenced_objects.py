@@ -60,6 +60,11 @@ def _key(kind: str, namespace: str, name: str) -> Key:
     return kind, namespace if KINDS[kind].namespaced else "", name
 
 
+def _is_root_ca(key: Key) -> bool:
+    """This ConfigMap is exempt from all limits, because a pod's token is written together with it."""
+    return (key[0], key[2]) == ("ConfigMap", "kube-root-ca.crt")
+
+
 def _selector(key: Key) -> str:
     return f"metadata.name={key[2]}"
 
@@ -113,7 +118,7 @@ class Objects:
         keys = {_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
         fits = self._watches.fits(namespace, sum(_weight(key) for key in keys if key not in self._watched))
         for key in keys:
-            if fits and key not in self._watched:
+            if (fits or _is_root_ca(key)) and key not in self._watched:
                 self._watched[key] = _Watched(*self._watch(key))
                 self._watches.set(key[1], key, _weight(key))
             if (watched := self._watched.get(key)) is not None:
@@ -190,6 +195,8 @@ class Objects:
 
     def _lack_of_room(self, key: Key) -> str:
         """Why an object that is not in memory cannot be kept there, or ""."""
+        if _is_root_ca(key):
+            return ""
         watched = self._watched[key]
         if all(self._users[uid].held_bytes + watched.size > POD_BYTES_MAX for uid in tuple(watched.users)):
             return f"the pod's ConfigMaps and Secrets are larger than {POD_BYTES_MAX >> 20} MiB"

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from knarr.kits.text.quantity import amount, milli, whole
 
 from ..runtime import Limits
-from .admission import Demands, admit, demands
+from .admission import FIT_HANDLERS, Demands, admit, demands
 from .resources import is_sidecar
 
 Resources = Mapping[str, Any]
@@ -99,7 +99,7 @@ def hindrance(pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[
         lacking = f"cpu, requested: {own.requests[0]}, capacity: {cpu}"
     if lacking:
         return Hindrance(INFEASIBLE, f"Node didn't have enough capacity: {lacking}")
-    refused = admit(pod, node, others, ("*",), own)
+    refused = admit(pod, node, others, FIT_HANDLERS)
     return None if refused is None else Hindrance(DEFERRED, refused.message)
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -88,9 +87,8 @@ class Resizer:
 
     async def finish(self, pod: Mapping[str, Any]) -> None:
         """All containers have their resources: set the final limits of the pod's cgroup."""
-        if self.shared.cgroups is not None:
-            facts = self.shared.facts()
-            await asyncio.to_thread(self.shared.cgroups.create, cgroup(pod, facts), pod_limits(pod), facts.pod_max_pids)
+        if self.shared.pid_shares is not None:
+            await self.shared.pid_shares.configure_pod(cgroup(pod, self.shared.facts()), pod_limits(pod))
         self.progress = None
         self.tell("ResizeCompleted", resize.completed(pod))
 
@@ -100,9 +98,9 @@ class Resizer:
         before = {spec["name"]: self.applied[container.id] for spec, container in behind}
         try:
             await self._check_memory(behind)
-            if shared.cgroups is not None:
+            if shared.pid_shares is not None:
                 room = resize.widest(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
-                await asyncio.to_thread(shared.cgroups.create, cgroup(pod, facts), room, facts.pod_max_pids)
+                await shared.pid_shares.configure_pod(cgroup(pod, facts), room)
             for spec, container in behind:
                 if resize.restarts(spec, self.applied[container.id]):
                     self.restart(container, f"Container {spec['name']} resize requires restart")

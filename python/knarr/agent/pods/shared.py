@@ -4,27 +4,28 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 
 from knarr.client.protocol import Client
 
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups
+from ..host.pid_shares import PidShares
 from ..images.pull import Images
 from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
 from ..pools import Pools
 from ..runtime import Runtime
 from ..volumes.csi.manager import CsiManager
-from .pleg import Worker
+from .pleg import Pleg
 from .podspec import NodeFacts
 from .referenced_objects import Objects, Tokens
 from .resize import Hindrance
 from .status import Host
 
 
-@dataclass
+@dataclass(frozen=True, kw_only=True)
 class Shared:
     """facts() and services() are called at each use, because their results change. hindrance(uid, pod): why
     the node cannot give a running pod what its spec asks for, or None."""
@@ -36,20 +37,20 @@ class Shared:
     objects: Objects
     tokens: Tokens
     cgroups: Cgroups | None
+    pid_shares: PidShares | None
     host: Host
     facts: Callable[[], NodeFacts]
     services: Callable[[], tuple[Mapping[str, Any], ...]]
     allocatable: Callable[[], Mapping[str, str]]
-    ended_unseen: Callable[[str], bool]
-    look: Callable[[Worker, str], Coroutine[Any, Any, None]]
+    pleg: Pleg
     hindrance: Callable[[str, Mapping[str, Any]], Hindrance | None]
     local_volumes: LocalVolumes
     logs: LogCollector
-    pools: Pools = field(default_factory=Pools)
-    mounts: bool = True
-    csi: CsiManager | None = None
+    pools: Pools
+    mounts: bool
+    csi: CsiManager
     clock: Callable[[], float] = time.time
-    secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None = None
+    secure_pod: Callable[[str], Coroutine[Any, Any, None]] | None
     """Waits until the NetworkPolicies of the pod with this uid are in force. Raises StartFailed."""
-    running_pods: Callable[[], Iterable[Mapping[str, Any]]] = tuple
+    running_pods: Callable[[], Iterable[Mapping[str, Any]]]
     """The node's pods with a running container."""

@@ -121,6 +121,10 @@ class Reporter:
         self._revision = 0
         self._look_again = False
 
+    @property
+    def is_idle(self) -> bool:
+        return self._idle.is_set()
+
     def seen(self, pod: Mapping[str, Any]) -> None:
         """The object as it is, or recently was, in the API."""
         if not self._idle.is_set():

@@ -207,7 +207,7 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
         return Decision((*_prune(observed), *_end(pod, observed).actions), waiting, wake)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
-        if observed.newest(container["name"]) is None:
+        if observed.newest(container["name"]) is None and not observed.beyond_limit:
             more, at, wait = _start(pod, container, observed, now)
             actions += more
             wake = min(wake, at)

@@ -27,8 +27,8 @@ from . import interrupted, limits
 from . import step as steps
 from .actions import History, PodActions
 from .admission import demands
-from .observed import Observed, ProbeState, Rejection, deleting
-from .podspec import every_container, pod_dir, referenced
+from .observed import Observed, ProbeState, Rejection, deleting, is_finished
+from .podspec import every_container, pod_dir
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
 from .shared import Shared
@@ -75,9 +75,14 @@ class PodWorker(PodActions):
     def ended(self) -> bool:
         """Whether what it held is free: it has ended, or its object is gone, however long its containers take to
         follow. The scheduler gives it away at the same moment."""
-        return self._gone or (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+        return self._gone or is_finished(self.pod)
 
-    # News
+    @property
+    def is_settled(self) -> bool:
+        """Whether the pod has finished, and there is nothing to do until it is deleted."""
+        return self._cleaned and self._reporter.is_idle and not (self._doing or self._gone or deleting(self.pod))
+
+    # Inputs
 
     def update(self, pod: dict[str, Any]) -> None:
         """Another revision of the object."""
@@ -101,7 +106,6 @@ class PodWorker(PodActions):
                 self._histories[name] = History(restarting=self._histories[name].restarting)
 
     def _spec_changed(self) -> None:
-        self._wanted = referenced(self.pod)
         self._size = limits.PodSize(self.pod)
         self.demands = demands(self.pod)
         self._volumes.update(self._context())
@@ -144,7 +148,7 @@ class PodWorker(PodActions):
 
     async def remove_dead(self) -> None:
         """The records of a pod that has ended, with what its containers wrote: the disk is short."""
-        if (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
+        if is_finished(self.pod):
             for container in [c for c in self.containers.values() if c.state is ContainerState.EXITED]:
                 await self._remove_container(container.id)
 
@@ -160,8 +164,8 @@ class PodWorker(PodActions):
 
     async def run(self) -> None:
         """Until the pod is gone from the API and the node. Cancelled: containers go on, tasks end."""
-        TENANT.set(self.pod["metadata"]["namespace"])
-        if self.sandboxes:
+        TENANT.set(self.namespace)
+        if self.has_started() and not self.ended:
             self._size.adopt(self._shared.pools)
         self._tasks.supervise(f"pod/{self.name}/status", self._reporter.run, critical=False)
         try:
@@ -251,8 +255,9 @@ class PodWorker(PodActions):
             backoffs={name: one.backoff for name, one in self._histories.items() if one.backoff},
             rejection=self._rejection,
             sandbox_retry_at=self._sandbox_retry_at,
-            volumes_ready=self._volume_errors == {} and not self._beyond_limit,
-            volumes_failed=bool(self._volume_errors or self._beyond_limit),
+            volumes_ready=self._volume_errors == {} and not self._is_blocked(),
+            volumes_failed=bool(self._volume_errors or self._is_blocked()),
+            beyond_limit=bool(self._beyond_limit),
             cleaned=self._cleaned,
             gone=self._gone,
             restarting=frozenset(name for name, one in self._histories.items() if one.restarting),
@@ -275,7 +280,7 @@ class PodWorker(PodActions):
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
-        if self._beyond_limit and not self._has_begun():
+        if self._is_blocked():
             # An entry for each container might not fit into the object.
             phase = "Failed" if self._is_ending() else "Pending"
             self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
@@ -288,8 +293,12 @@ class PodWorker(PodActions):
         if not self._gone:
             self._reporter.offer(self._status)
 
-    def _has_begun(self) -> bool:
+    def has_started(self) -> bool:
         return bool(self.sandboxes or self._status.get("startTime"))
+
+    def _is_blocked(self) -> bool:
+        """A pod that has started may be older than a limit, so limits block only its new ephemeral containers."""
+        return bool(self._beyond_limit) and not self.has_started()
 
     def _is_ending(self) -> bool:
         ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
@@ -298,12 +307,13 @@ class PodWorker(PodActions):
     # Resources
 
     def _limits_step(self, now: float) -> float:
-        """Beyond a limit, no sandbox or container starts, and those that run go on. Returns when to look again."""
+        """Reserve the pod's part of its namespace's shares. Returns when to try again."""
         if self._is_ending():
             return math.inf
         before, self._beyond_limit = self._beyond_limit, self._size.reserve(self._shared.pools)
         if self._beyond_limit not in ("", before):
-            self._tell("Warning", limits.REASON, f"No container can start: {self._beyond_limit}")
+            what = "container" if self._is_blocked() else "ephemeral container"
+            self._tell("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
     def _resize_step(self, now: float) -> float:
@@ -330,7 +340,7 @@ class PodWorker(PodActions):
 
     def _volumes_step(self, now: float) -> float:
         """Set up or refresh what is due; returns when to look again."""
-        if self._is_ending() or self._size.excess or (self._beyond_limit and not self.sandboxes):
+        if self._is_ending() or self._is_blocked():
             return math.inf
         if ("volumes", "") in self._doing:
             return math.inf  # its end wakes the worker
@@ -341,9 +351,7 @@ class PodWorker(PodActions):
         return math.inf
 
     def has_refreshed(self, volume: str) -> bool:
-        """Whether the volume has all changes that this worker has heard of, or is not updated any more."""
-        if self._size.excess:
-            return True
+        """Whether the volume has all changes that this worker has received."""
         return self._volumes_due > 0 and ("volumes", "") not in self._doing and volume not in self._outdated_volumes
 
     async def _setup_volumes(self) -> None:
@@ -357,7 +365,7 @@ class PodWorker(PodActions):
         for name, message in errors.items():
             if self._volume_errors is None or self._volume_errors.get(name) != message:
                 self._tell("Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}')
-        if errors and self._volume_errors == {}:
+        if errors and (self._volume_errors == {} or all(map(self._volumes.is_ready, errors))):
             # Mounted volumes stay as they are while a source is missing: containers go on with the old content.
             errors = {}
             self._volumes_due = min(self._volumes_due, shared.clock() + VOLUME_RETRY_LAST)

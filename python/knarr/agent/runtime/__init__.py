@@ -10,7 +10,7 @@ Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in th
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
 
@@ -298,6 +298,8 @@ class ContainerStats:
     rss: int
     writable: int
     nano_cores: int = 0
+    _: KW_ONLY
+    writable_inodes: int = 0
 
 
 @dataclass(frozen=True)

@@ -37,6 +37,7 @@ from . import (
     Security,
 )
 from ._cri import cri_pb2 as pb
+from .cri_exec import ExecClient
 from .disk import flush_images
 from .grpc import translate
 
@@ -67,6 +68,7 @@ class CriRuntime:
     def __init__(self, endpoint: str, pod_uids: Callable[[], Iterable[str]] | None = None) -> None:
         self._pod_uids = pod_uids
         self._channel = unix_channel(endpoint)
+        self._exec = ExecClient(endpoint)
         services = pb.DESCRIPTOR.services_by_name
         self._runtime = Service(self._channel, services["RuntimeService"], translate)
         self._images = Service(self._channel, services["ImageService"], translate)
@@ -224,8 +226,7 @@ class CriRuntime:
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
         request = pb.ExecSyncRequest(container_id=container_id, cmd=command, timeout=timeout_seconds)
         limit = timeout_seconds + CALL_SECONDS if timeout_seconds else None
-        answer = await self._call("ExecSync", request, limit)
-        return ExecResult(answer.exit_code, answer.stdout, answer.stderr)
+        return await self._exec.run(request, limit)
 
     async def exec_url(
         self, container_id: str, command: Sequence[str], *, tty: bool, stdin: bool, stdout: bool, stderr: bool
@@ -255,6 +256,7 @@ class CriRuntime:
                 working_set=s.memory.working_set_bytes.value,
                 rss=s.memory.rss_bytes.value,
                 writable=s.writable_layer.used_bytes.value,
+                writable_inodes=s.writable_layer.inodes_used.value,
                 nano_cores=s.cpu.usage_nano_cores.value,
             )
             async for s in self._list("ListContainerStats", "stats", None)
@@ -329,6 +331,7 @@ class CriRuntime:
                 raise
 
     async def close(self) -> None:
+        await self._exec.close()
         await self._channel.close()
 
     async def _forgiving(self, method: str, request: Any, timeout_seconds: float = CALL_SECONDS) -> None:

@@ -35,7 +35,7 @@ from ..host import disk_io
 from ..host.cgroups import Cgroups
 from ..local_volumes import LocalVolumes
 from ..log_store.search import CONTENT_TYPE, TooManySearches
-from ..node.status import Machine
+from ..node.machine import Machine
 from ..pods.container_start import log_path
 from ..pods.podspec import AGENT, NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
@@ -89,6 +89,8 @@ class PodView(Protocol):
         """By container, kind of probe and result."""
         ...
 
+    async def volume_statistics(self) -> list[dict[str, Any]]: ...
+
 
 class Handlers:
     """pods(): the workers. machine(): the last measurement. own_metrics(): /metrics without the volumes. volumes:
@@ -102,6 +104,13 @@ class Handlers:
         machine: Callable[[], Machine],
         own_metrics: Callable[[], str],
         volumes: LocalVolumes,
+        *,
+        configz: Mapping[str, Any] | None = None,
+        sandbox_image: str = "",
+        cgroups: Cgroups | None = None,
+        read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None,
+        load_pod: Callable[[str, str], Awaitable[PodView | None]] | None = None,
+        search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None,
     ) -> None:
         self._runtime, self._facts, self._pods = runtime, facts, pods
         self._machine, self._own_metrics = machine, own_metrics
@@ -109,13 +118,10 @@ class Handlers:
         self._started = time.time()
         self._health_checks = 0
         self._readers: WeakValueDictionary[str, Readers] = WeakValueDictionary()  # by namespace
-        self.configz: Mapping[str, Any] = {}
-        self.sandbox_image = "sandbox"  # a runtime that knarr did not start chooses its own
-        self.cgroups: Cgroups | None = None
-        self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
-        self.volume_statistics: Callable[[], Mapping[str, Awaitable[list[dict[str, Any]]]]] = dict  # by pod uid
-        self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None
-        self.search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None
+        self.configz, self.cgroups = configz or {}, cgroups
+        self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
+        self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
+        self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
 
     async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
         """Never raises for what a client sent."""
@@ -129,6 +135,8 @@ class Handlers:
             return _text(404, str(error.args[0] if error.args else error))
         except ValueError as error:
             return _text(400, str(error))
+        except ApiError as error:
+            return _text(500, str(error))
         except TooManySearches as error:
             return _text(429, str(error))
         except RuntimeCallError as error:
@@ -165,7 +173,8 @@ class Handlers:
                 pods = [replace(pod, volumes=usage.get(pod.pod["metadata"]["uid"], ())) for pod in pods]
                 return _json(metrics.summary(self._node(pods), pods))
             case ["containerLogs", namespace, pod, container]:
-                return self._logs(self._pod(namespace, pod), container, query)
+                parked = await self._load_pod(namespace, pod) if self._load_pod is not None else None
+                return self._logs(parked or self._pod(namespace, pod), container, query)
             case ["logs", *rest] if self._facts().real:
                 entry = await in_disk_thread(lambda: host_logs.open_entry(host_logs.DIRECTORY, rest))
                 if isinstance(entry, bytes):
@@ -210,7 +219,7 @@ class Handlers:
         return metrics.resource(self._node(pods), pods)
 
     async def _volume_usage(self) -> dict[str, list[dict[str, Any]]]:
-        pending = self.volume_statistics()
+        pending = {view.pod["metadata"]["uid"]: view.volume_statistics() for view in self._pods()}
         return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
     async def _remove_volume(self, name: str) -> Whole:
@@ -262,9 +271,10 @@ class Handlers:
         flat = {k: v[-1] for k, v in query.items() if v}
         options = LogOptions.parse(flat, time.time())
         container = self._container(view, name, flat.get("previous", "") in ("true", "1"))
+        containers = view.containers  # The stream must not keep the whole pod in memory.
 
         async def running() -> bool:
-            known = view.containers.get(container.id)
+            known = containers.get(container.id)
             return known is not None and known.state is ContainerState.RUNNING
 
         path = log_path(self._facts(), view.pod, container)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import collections
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ from knarr.network.service_proxy import metrics as network
 from .. import metrics as recorded
 from ..config import LEVEL, AgentConfig
 from ..node.pressure import THRESHOLDS
-from ..pods.worker import PodWorker
+from ..pods.table import PodTable
 from ..runtime import ContainerState
 
 _OWN_CERTIFICATES: Final = {"client": "agent", "server": "kubelet"}
@@ -25,21 +25,22 @@ _RENEWAL_ERRORS: Final = (
 )
 
 
-def render(config: AgentConfig, workers: Collection[PodWorker], events_dropped: int, logs: Mapping[str, float]) -> str:
+def render(config: AgentConfig, table: PodTable, events_dropped: int, logs: Mapping[str, float]) -> str:
     """logs: the metrics of the log store, by their names with labels."""
     dropped = [Sample({}, events_dropped)]
     families = [
         process_metrics.build_info(process_metrics.version(LEVEL.removeprefix("v"))),
         gauge("kubelet_node_name", "The node's name, as a label.", 1, node=config.node_name),
         Family("knarr_agent_events_dropped_total", "counter", "Events that were not sent.", dropped),
-        *_pods(workers),
+        *_pods(table),
         *_certificates(config),
         *(each.family() for each in (*recorded.ALL, *network.ALL)),
     ]
     return text(families) + _log_store(logs) + process_metrics.client_metrics() + process_metrics.process_metrics()
 
 
-def _pods(workers: Collection[PodWorker]) -> list[Family]:
+def _pods(table: PodTable) -> list[Family]:
+    workers = table.all_workers()
     pods = sum(any(sandbox.ready for sandbox in worker.sandboxes.values()) for worker in workers)
     containers = sum(each.state is ContainerState.RUNNING for worker in workers for each in worker.containers.values())
     volumes: collections.Counter[tuple[str, str]] = collections.Counter()
@@ -51,7 +52,7 @@ def _pods(workers: Collection[PodWorker]) -> list[Family]:
     return [
         gauge("kubelet_running_pods", "Pods with a running sandbox.", pods),
         gauge("kubelet_running_containers", "Running containers.", containers, container_state="running"),
-        gauge("kubelet_desired_pods", "Pods that are bound to the node.", len(workers)),
+        gauge("kubelet_desired_pods", "Pods that are bound to the node.", len(workers) + len(table.parked)),
         Family("volume_manager_total_volumes", "gauge", "Volumes that pods need, and those that are ready.", samples),
     ]
 

@@ -43,6 +43,8 @@ __all__ = [
     "teardown",
 ]
 
+ACCOUNT_VOLUME_PREFIX, ACCOUNT_ENTRIES_MAX = "kube-api-access-", 100
+"""The ServiceAccount's volume has a budget of its own, so that other volumes cannot block its token's renewal."""
 SMALL_VOLUME_BYTES = 16 << 10
 """Up to this size a volume needs no room in its namespace's share, so that tokens are always renewed."""
 
@@ -104,7 +106,7 @@ class PodVolumes:
         """Create or refresh the volumes concurrently, except those named in `skip`. Returns error messages by volume
         name; empty if all are ready."""
         spec = [volume for volume in self._context.pod["spec"].get("volumes") or () if volume["name"] not in skip]
-        budget = Budget(self._pools)
+        budget, account_budget = Budget(self._pools), Budget(self._pools, entries_max=ACCOUNT_ENTRIES_MAX)
         async with budget.computing():
             reserved = nested.directories(self._context.pod)
 
@@ -116,12 +118,15 @@ class PodVolumes:
                         self._volumes[name] = make(volume, self._context)
                     made = self._volumes[name]
                     if isinstance(made, FilesVolume):
-                        await self._write(name, made, reserved.get(name, ()), budget)
+                        is_account = name.startswith(ACCOUNT_VOLUME_PREFIX)
+                        await self._write(name, made, reserved.get(name, ()), account_budget if is_account else budget)
                     else:
                         await made.fetch(budget)
                         if self._context.files:
                             await self.disk.run(made.setup)
             except (VolumeError, ConfigError, OSError, ValueError) as error:  # ValueError: a null byte in a path
+                if isinstance(failed := self._volumes.get(name), FilesVolume) and failed.has_files():
+                    self._ready.add(name)  # An earlier run of the agent wrote them, perhaps under other limits.
                 return str(error)
             self._ready.add(name)
             return None
@@ -179,6 +184,9 @@ class PodVolumes:
         made, csi = self._volumes.get(volume["name"]), self._context.csi
         source = made.source if isinstance(made, Claim) else volume
         return measure.plugin_name(source, lambda driver: csi is not None and csi.registered(driver) is not None)
+
+    def is_ready(self, name: str) -> bool:
+        return name in self._ready
 
     def renew_at(self) -> float:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)

@@ -37,7 +37,8 @@ class Budget:
     BYTES_PER_FILE = 1 << 10
     ENTRIES_MAX = 20_000
 
-    def __init__(self, pools: Pools) -> None:
+    def __init__(self, pools: Pools, entries_max: int = ENTRIES_MAX) -> None:
+        self._entries_max = entries_max
         self.computing = pools.loop_seconds.computing
         self._left, self._entries = self.BYTES_MAX, 0
         self._contents: dict[Hashable, bytes] = {}
@@ -51,8 +52,8 @@ class Budget:
     def count(self, entries: int) -> None:
         """Count files or directories. Raises VolumeError."""
         self._entries += entries
-        if self._entries > self.ENTRIES_MAX:
-            raise VolumeError(f"the pod has more than {self.ENTRIES_MAX} files and directories from API objects")
+        if self._entries > self._entries_max:
+            raise VolumeError(f"the pod has more than {self._entries_max} files and directories from API objects")
 
     def file(self, data: bytes, mode: int) -> File:
         """A file that counts against the budget. Raises VolumeError."""

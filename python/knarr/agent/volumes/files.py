@@ -43,12 +43,15 @@ class FilesVolume:
         nested.reserve_directories(self.path, reserved)
         atomic.write(self.path, files, lambda version: own(version, self._context.fs_group, read_only=True))
 
+    def has_files(self) -> bool:
+        return os.path.lexists(self.path / atomic.DATA)
+
     def _make(self) -> None:
         # Secrets are never written to a disk.
         in_memory = self._kind in ("secret", "projected") and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.
         exists = self.path.is_mount() if in_memory else self.path.is_dir()
-        if exists and os.path.lexists(self.path / atomic.DATA):
+        if exists and self.has_files():
             return
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:

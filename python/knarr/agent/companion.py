@@ -1,0 +1,26 @@
+"""The interface for other tasks in the agent's process, such as the synchronization of images and keys."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from knarr.client.protocol import Client
+
+from .config import AgentConfig
+from .credentials import Credentials
+from .server.handlers import Handlers
+
+
+@dataclass(frozen=True)
+class Companion:
+    client: Client
+    config: AgentConfig
+    node: Callable[[], Mapping[str, Any]]
+    handlers: Handlers
+    tell_loaded: Callable[[Mapping[str, str]], Awaitable[None]]  # reports loaded images in the Node's status
+    credentials: Credentials
+
+
+CompanionTask = Callable[[Companion], Awaitable[None]]

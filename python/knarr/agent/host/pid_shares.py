@@ -1,0 +1,71 @@
+"""Gives each namespace a share of the process ids that pods may use.
+
+Pods are grouped by QoS class, so a namespace has no cgroup to limit. Instead, the unused part of its share is divided
+among its pods at short intervals, and each pod's `pids.max` becomes its usage plus that headroom.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+from knarr.kits.tasks import Latch, report_healthy
+
+from ..runtime import Limits
+from .cgroups import Cgroups
+
+SHARE = 7 / 8
+"""A namespace may use this fraction of the ids that other namespaces leave."""
+BURST = 1024
+"""A pod may always start this many threads at once, if its namespace has them left. Servers do so when they start."""
+PERIOD_SECONDS, BATCH_SECONDS = 2.0, 0.2
+
+
+def divide(total: int, namespaces: Mapping[str, str], used: Mapping[str, int]) -> dict[str, int]:
+    """Return the limit of each pod. All mappings have the pods' cgroups as keys."""
+    pod_counts, held = Counter(namespaces.values()), Counter[str]()
+    for path, namespace in namespaces.items():
+        held[namespace] += used[path]
+    free, limits = total - held.total(), {}
+    for path, namespace in namespaces.items():
+        left = max(int((free + held[namespace]) * SHARE) - held[namespace], 0)
+        limits[path] = used[path] + max(left // pod_counts[namespace], min(left, BURST))
+    return limits
+
+
+@dataclass
+class PidShares:
+    cgroups: Cgroups
+    total: Callable[[], int]
+    pod_max: int | None
+    namespaces: Callable[[], Mapping[str, str]]  # by the cgroup of each pod
+    _limits: dict[str, int] = field(default_factory=dict)
+    _changed: Latch = field(default_factory=Latch)
+
+    async def configure_pod(self, path: str, limits: Limits) -> None:
+        """Create or update a pod's cgroup. Raises OSError."""
+
+        def configure() -> None:
+            self.cgroups.create(path, limits, self.pod_max)
+            self._write(path, self._limits.get(path, BURST))
+
+        await asyncio.to_thread(configure)
+        self._changed.set()
+
+    def rebalance(self, namespaces: Mapping[str, str]) -> None:
+        """Blocks. Unchanged limits are written too, because systemd resets them when it reloads."""
+        self._limits = divide(self.total(), namespaces, {path: self.cgroups.processes(path) for path in namespaces})
+        for path, limit in self._limits.items():
+            self._write(path, limit)
+
+    def _write(self, path: str, limit: int) -> None:
+        self.cgroups.limit_processes(path, min(limit, self.pod_max or limit))
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.to_thread(self.rebalance, self.namespaces())
+            report_healthy()
+            await asyncio.sleep(BATCH_SECONDS)
+            await self._changed.wait(PERIOD_SECONDS - BATCH_SECONDS)

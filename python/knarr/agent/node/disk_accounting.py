@@ -1,0 +1,111 @@
+"""Measures how much of a disk each pod and each namespace uses."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from knarr.kits.shares import TENANT
+from knarr.kits.text.quantity import quantity, whole
+from knarr.kits.tree import disk_usage, walk
+
+from ..local_volumes import LocalVolumes
+from ..pods.podspec import NodeFacts, hosts_path, log_dir, pod_dir
+from ..pods.resources import pod_total
+from ..pods.worker import PodWorker
+from ..runtime import ContainerStats, Image
+from ..volumes.disk_queue import SCANNERS, in_disk_thread
+from .pressure import Usage
+
+T = TypeVar("T")
+Stats = Mapping[str, ContainerStats]
+
+
+class DiskAccounting:
+    def __init__(self, facts: Callable[[], NodeFacts], volumes: LocalVolumes) -> None:
+        self._facts, self._volumes = facts, volumes
+        self._image_users: dict[str, set[str]] = defaultdict(set)
+        self._image_bytes: Counter[str] = Counter()
+
+    def record_users(self, workers: Iterable[PodWorker]) -> None:
+        """An image counts for the namespaces that have used it until it is removed, which can be after their pods."""
+        for worker in workers:
+            for container in worker.containers.values():
+                self._image_users[container.image_ref].add(worker.namespace)
+
+    def record_images(self, images: Iterable[Image], exempt_tags: Collection[str]) -> None:
+        """Divide the size of each image equally among its namespaces."""
+        known, self._image_users, self._image_bytes = self._image_users, defaultdict(set), Counter()
+        for image in images:
+            users = self._image_users[image.id] = {user for name in (image.id, *image.digests) for user in known[name]}
+            if not any(tag in exempt_tags for tag in image.tags):
+                self._image_bytes.update({user: image.size // len(users) for user in users})
+
+    async def pod_usage(self, worker: PodWorker, stats: Stats) -> Usage:
+        return await _scan_for(worker.namespace, partial(self._pod_usage, worker, stats))
+
+    def _pod_usage(self, worker: PodWorker, stats: Stats) -> Usage:
+        facts, pod = self._facts(), worker.pod
+        containers = [container for container in list(worker.containers.values()) if container.id in stats]
+        disk = {c.name: stats[c.id].writable + disk_usage(log_dir(facts, pod) / c.name) for c in containers}
+        folder = pod_dir(facts, pod) / "volumes" / "kubernetes.io~empty-dir"
+        empty_dirs = {v["name"]: v["emptyDir"] or {} for v in pod["spec"].get("volumes") or () if "emptyDir" in v}
+        volumes = sum(disk_usage(folder / name) for name, spec in empty_dirs.items() if spec.get("medium") != "Memory")
+        # Containers can also write to their hosts file and their termination messages.
+        volumes += disk_usage(pod_dir(facts, pod) / "containers")
+        with suppress(FileNotFoundError):
+            volumes += hosts_path(facts, pod).lstat().st_blocks * 512
+        return Usage(pod, disk=disk, volumes=volumes)
+
+    async def namespace_excess(
+        self, disk: Path, image_dir: Path, capacity: int, inodes: bool, workers: Sequence[PodWorker], stats: Stats
+    ) -> Counter[str]:
+        """Return the bytes or inodes that each namespace uses beyond its requests, on the file system of `disk`."""
+        facts, device = self._facts(), os.stat(disk).st_dev
+        measure, has_images = partial(_measure, device, inodes), os.stat(image_dir).st_dev == device
+        excess = Counter(self._image_bytes if has_images and not inodes else {})
+        claimed: Counter[str] = Counter()
+
+        async def add_pod(worker: PodWorker) -> None:
+            home = pod_dir(facts, worker.pod)
+            paths = log_dir(facts, worker.pod), home / "volumes" / "kubernetes.io~empty-dir", home / "containers"
+            used = await _scan_for(worker.namespace, lambda: sum(map(measure, (*paths, hosts_path(facts, worker.pod)))))
+            layers = [stats[key] for key in worker.containers if key in stats and has_images]
+            used += sum(layer.writable_inodes if inodes else layer.writable for layer in layers)
+            requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]
+            excess[worker.namespace] += max(used - requested, 0)
+
+        async def add_volume(name: str) -> None:
+            record = await in_disk_thread(partial(self._volumes.record, name))
+            if record is not None and (namespace := record.claim.partition("/")[0]):
+                used = await _scan_for(namespace, lambda: measure(self._volumes.expected(name)))
+                excess[namespace] += used
+                claimed[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
+
+        names = await in_disk_thread(self._volumes.names)
+        await asyncio.gather(*map(add_pod, workers), *map(add_volume, names))
+        # Nothing checks a claim's size against the disk, so claims count as requests only up to half of it.
+        return excess - Counter({namespace: min(size, capacity // 2) for namespace, size in claimed.items()})
+
+
+async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:
+    """Use a thread of this namespace. The caller must be a task of its own, because its tenant changes."""
+    TENANT.set(namespace)
+    return await in_disk_thread(scan, SCANNERS)
+
+
+def _measure(device: int, inodes: bool, path: Path) -> int:
+    """Return the bytes or inodes that a file or directory uses on this device."""
+    with suppress(OSError):  # A volume on a missing or broken disk must not stop eviction.
+        if (status := path.lstat()).st_dev != device:
+            return 0
+        if inodes:
+            return sum(1 for _ in walk(path, lambda entry: entry.status.st_dev == device))
+        return status.st_blocks * 512 + disk_usage(path)
+    return 0

@@ -1,0 +1,70 @@
+"""Rotates the log files of containers, and maintains their links in /var/log/containers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from knarr.kits.shares import TENANT
+
+from ..config import AgentConfig
+from ..host.kubelet_directories import keep_links, link
+from ..log_store.collector import LogCollector
+from ..pods.container_start import log_path
+from ..pods.podspec import NodeFacts
+from ..pods.worker import PodWorker
+from ..runtime import Container, ContainerState, Runtime, RuntimeCallError
+from ..server.logs import is_due, rotate
+
+log = logging.getLogger(__name__)
+
+ROTATE_SECONDS = 10.0
+
+
+@dataclass(frozen=True)
+class LogFiles:
+    config: AgentConfig
+    runtime: Runtime
+    logs: LogCollector
+    facts: Callable[[], NodeFacts]
+    workers: Callable[[], Sequence[PodWorker]]
+
+    async def run_links(self) -> None:
+        while True:
+            links = dict(link(w.pod, c) for w in self.workers() for c in w.containers.values() if c.started_at)
+            await asyncio.to_thread(keep_links, links)
+            await asyncio.sleep(ROTATE_SECONDS)
+
+    async def run_rotation(self) -> None:
+        """Each namespace has its own task, so that compressing its logs does not delay the others."""
+        rounds: dict[str, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while True:
+                await asyncio.sleep(ROTATE_SECONDS)
+                rounds = {namespace: task for namespace, task in rounds.items() if not task.done()}
+                for namespace in {worker.namespace for worker in self.workers()} - rounds.keys():
+                    rounds[namespace] = group.create_task(self._rotate_namespace(namespace))
+
+    async def _rotate_namespace(self, namespace: str) -> None:
+        TENANT.set(namespace)
+        for worker in [worker for worker in self.workers() if worker.namespace == namespace]:
+            for container in list(worker.containers.values()):
+                if container.state is ContainerState.RUNNING:
+                    await self._rotate(worker, container)
+
+    async def _rotate(self, worker: PodWorker, container: Container) -> None:
+        path = log_path(self.facts(), worker.pod, container)
+        if path.is_symlink():  # The runtime keeps the log elsewhere, and rotates it.
+            return
+        try:
+            if path.exists():  # It is missing if an agent died between renaming and reopening it.
+                if not is_due(path, self.config.log_max_bytes, time.time()):
+                    return
+                await self.logs.flush(path)
+                await asyncio.to_thread(rotate, path, self.config.log_max_files, time.time())
+            await self.runtime.reopen_log(container.id)
+        except (OSError, RuntimeCallError) as error:
+            log.warning("could not rotate a log: path=%s error=%s", path, error)

@@ -1,0 +1,75 @@
+"""Removes the sandboxes, directories and cgroups of pods that have no worker to do so."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from functools import partial
+
+from knarr.kits.tasks import TaskSet
+
+from ..host.cgroups import Cgroups, parent_path
+from ..log_store.collector import LogCollector
+from ..pods.podspec import AGENT, POD_UID, NodeFacts
+from ..pods.table import PodTable
+from ..runtime import Runtime, RuntimeCallError
+from ..volumes import in_disk_thread, teardown
+from ..volumes.csi.manager import CsiManager
+from .status import NodeStatus
+from .teardown import end_sandboxes
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True)
+class OrphanRemover:
+    runtime: Runtime
+    logs: LogCollector
+    csi: CsiManager
+    cgroups: Cgroups | None
+    facts: Callable[[], NodeFacts]
+    node: NodeStatus
+    table: PodTable
+    tasks: TaskSet
+    _removing: set[str] = field(default_factory=set)
+
+    def is_orphan(self, uid: str) -> bool:
+        # During a shutdown, even pods that exist get no worker.
+        return uid not in self.table and uid not in self._removing and not self.node.shutting_down
+
+    def remove_if_unknown(self, uid: str) -> None:
+        if self.is_orphan(uid):
+            self._removing.add(uid)
+            self.tasks.spawn(self.remove(uid), f"orphan/{uid}")
+
+    async def remove(self, uid: str) -> None:
+        labels = {AGENT: self.facts().instance, POD_UID: uid}
+        try:
+            await end_sandboxes(self.runtime, labels, partial(self.logs.finish_pod, uid))
+            await self.remove_files(uid)
+        except RuntimeCallError as error:
+            log.warning("could not remove an orphaned pod: uid=%s error=%s", uid, error)
+        finally:
+            self._removing.discard(uid)
+
+    async def remove_files(self, uid: str) -> None:
+        await self.logs.remove_pod(uid)
+        if self.csi.has_volumes(uid):  # Their driver may not have started yet.
+            release = partial(self._release_volumes, uid)
+            self.tasks.supervise(f"orphan/{uid}/volumes", release, critical=False, health=self.node.health)
+            return
+        facts = self.facts()
+        try:
+            await in_disk_thread(partial(teardown, facts.pods_dir / uid, facts.real))
+            if self.cgroups is not None:
+                for qos in ("Guaranteed", "Burstable", "BestEffort"):
+                    path = parent_path(facts.instance, qos, uid, facts.cgroup_driver)
+                    await asyncio.to_thread(self.cgroups.remove, path, True)
+        except OSError as error:
+            log.warning("could not remove a pod's directory or cgroup: uid=%s error=%s", uid, error)
+
+    async def _release_volumes(self, uid: str) -> None:
+        await self.csi.release(uid)
+        await self.remove_files(uid)

@@ -1,0 +1,320 @@
+"""Builds the parts of the agent. Each part gets its dependencies through its constructor."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from functools import partial
+from typing import TYPE_CHECKING
+
+from knarr.client import Connection, HttpClient, load_kubeconfig
+from knarr.client.informer import Informer, ObjectSink, VersionSink
+from knarr.client.resources import NODES, PODS, SERVICES
+from knarr.kits.tasks import Latch, TaskSet
+
+from .companion import Companion
+from .config import AgentConfig, instance_id
+from .credentials import Credentials
+from .daemons.containerd import Containerd
+from .events import NodeRecorder
+from .host import cni, kubelet_directories, netns
+from .host.cgroups import Cgroups
+from .host.pid_shares import PidShares
+from .host.resolv_conf import read_resolv_conf
+from .images.pull import Images
+from .images.registries import Registries
+from .local_volumes import LocalVolumes
+from .log_store.collector import LogCollector
+from .log_store.search import LogSearches
+from .node.housekeeping import Housekeeper
+from .node.log_files import LogFiles
+from .node.machine import check_reserved, unreserved
+from .node.orphans import OrphanRemover
+from .node.pod_cidrs import PodCidrs
+from .node.pressure import Pressures, refusal
+from .node.qos_cgroups import QosGroups
+from .node.status import NodeStatus
+from .node.teardown import pods_on_disk
+from .node.used_ports import UsedPorts
+from .node.volume_report import VolumeReport
+from .pods import admission
+from .pods.env import LINKED_FIELDS, linked_fields
+from .pods.manager import PodManager
+from .pods.pleg import Pleg
+from .pods.podspec import NodeFacts
+from .pods.referenced_objects import Objects, Tokens
+from .pods.resize import hindrance
+from .pods.shared import Shared
+from .pods.status import Host
+from .pods.table import PodTable
+from .pods.worker import PodWorker
+from .pools import USER_AGENT, FairClient, Pools
+from .runtime import CgroupDriver, Runtime
+from .runtime.measured import measured
+from .server import node_metrics
+from .server.access import Access
+from .server.dispatch import NodeApi
+from .server.handlers import Handlers
+from .volumes.csi.manager import CsiManager
+
+if TYPE_CHECKING:
+    from .node.networking import Networking
+
+log = logging.getLogger(__name__)
+
+FACTS_SECONDS = 10.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class Parts:
+    tasks: TaskSet
+    node: NodeStatus
+    registration: asyncio.Task[None]
+    recorder: NodeRecorder
+    facts: Callable[[], NodeFacts]
+    containerd: Containerd | None
+    runtime: Runtime
+    pleg: Pleg
+    pods: PodManager
+    workers: Mapping[str, PodWorker]
+    shared: Shared
+    objects: Objects
+    tokens: Tokens
+    qos: QosGroups | None
+    keeper: Housekeeper
+    pod_cidrs: PodCidrs
+    network: Networking | None
+    csi: CsiManager
+    volume_report: VolumeReport
+    logs: LogCollector
+    log_files: LogFiles
+    handlers: Handlers
+    api: NodeApi
+    companion: Companion
+    pod_watch: Informer
+    service_watch: Informer
+    watch_node: Callable[[], Awaitable[None]]
+
+
+async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncExitStack) -> Parts:
+    """Start the runtime and the registration of the node, and build everything else. `stack` closes the parts."""
+    name, closing = config.node_name, stack.push_async_callback
+    registries, table, pressures, pod_cidrs = Registries.of(config), PodTable(), Pressures(), PodCidrs(config)
+    await asyncio.to_thread(_prepare_host, config, registries)
+    closing((client := FairClient(connection, share=64)).close)
+    closing((watch_client := HttpClient(connection, user_agent=USER_AGENT)).close)
+    closing((tasks := TaskSet("agent")).close)
+    recorder, used_ports = NodeRecorder(client, name), UsedPorts((config.port, *config.cluster_ports))
+    started_runtime: asyncio.Future[Runtime] = asyncio.Future()
+    node = NodeStatus(
+        client,
+        config,
+        lambda: pod_cidrs.configured,
+        runtime=started_runtime,
+        pressures=lambda: pressures.now,
+        used_ports=lambda: used_ports.annotation(table.host_ports()) if config.real else "",
+    )
+    check_reserved(node.machine, config)
+    # The node registers while the runtime starts, so that the pod network is ready when the runtime looks for it.
+    registration = tasks.supervise("registration", partial(pod_cidrs.register, node, recorder), health=node.health)
+    containerd = await _start_containerd(config, stack)
+    closing((runtime := measured(await _connect_runtime(config, containerd, registries, table))).close)
+    started_runtime.set_result(runtime)
+    await (logs := LogCollector(config)).open()
+    closing(logs.close)
+    stack.callback((searches := LogSearches(logs, name)).close)
+
+    info, cgroups = await runtime.info(), Cgroups.detect() if config.real else None
+    facts = _FactsCache(config, node, cgroups, info.cgroup_driver).get
+    pods_changed, volumes_changed = Latch(), Latch()
+    qos = pid_shares = None
+
+    def for_pods() -> dict[str, int]:
+        return unreserved(node.machine, config)
+
+    if cgroups is not None:
+        qos = QosGroups(cgroups, instance_id(config), info.cgroup_driver, for_pods, table.active_pods, pods_changed)
+        await qos.prepare()
+        pid_shares = PidShares(cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: table.cgroups(facts()))
+    pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=linked_fields)
+    closing((objects := Objects(FairClient(connection, share=8), table.objects_changed, pools)).close)
+    closing((csi := CsiManager(client, name, kubelet_directories.root(config), config.pods_dir)).close)
+    on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, volumes_changed.set)
+    volumes = LocalVolumes(config.data_dir, config.volumes_path, on_change=on_change)
+    volume_report = VolumeReport(client, name, volumes, volumes_changed)
+    network = None
+    if config.real and config.proxy_kubeconfig is not None:
+        from .node.networking import Networking
+
+        closing((proxy := HttpClient(load_kubeconfig(config.proxy_kubeconfig))).close)
+        network = Networking(config, proxy, recorder, lambda: pod_cidrs.configured, table.workers, lambda: node.node)
+
+    orphans = OrphanRemover(runtime, logs, csi, cgroups, facts, node, table, tasks)
+    pleg = Pleg(runtime, instance_id(config), lambda: table.workers, orphans.remove_if_unknown)
+    shared = Shared(
+        runtime=runtime,
+        client=client,
+        recorder=recorder,
+        images=Images(runtime, registries=registries),
+        objects=objects,
+        tokens=Tokens(client),
+        cgroups=cgroups,
+        pid_shares=pid_shares,
+        host=Host((config.node_ip,), info.name),
+        facts=facts,
+        services=lambda: tuple(services.objects.values()),
+        allocatable=node.allocatable,
+        pleg=pleg,
+        hindrance=lambda uid, pod: hindrance(pod, node.node, table.demands_except(uid)),
+        running_pods=table.running_pods,
+        secure_pod=None if network is None else network.secure_pod,
+        local_volumes=volumes,
+        logs=logs,
+        mounts=config.real,
+        csi=csi,
+        pools=pools,
+    )
+    admit_handlers: list[admission.Handler] = [
+        lambda request: refusal(request.pod, pressures.now),
+        *admission.FIT_HANDLERS,
+        partial(admission.check_sysctls, allowed_unsafe=config.allowed_unsafe_sysctls),
+    ]
+    pods = PodManager(config, shared, table, node, admit_handlers, orphans, tasks, pods_changed.set)
+    keeper = Housekeeper(
+        config, runtime, table.all_workers, facts, recorder, cgroups, volumes, node, pressures, pods.remove_dead
+    )
+
+    handlers = Handlers(
+        runtime,
+        facts,
+        table.all_workers,
+        lambda: node.machine,
+        lambda: node_metrics.render(config, table, recorder.dropped, logs.metrics()),
+        volumes,
+        configz=node_metrics.configz(config, info.cgroup_driver),
+        sandbox_image="" if config.cri_endpoint else config.sandbox_image,
+        cgroups=cgroups,
+        read_node=partial(client.get, NODES, name),
+        load_pod=pods.load_parked,
+        search_logs=searches.search,
+    )
+    closing(tasks.close)  # The tasks must end before the parts that they use.
+    closing((api := NodeApi(config, handlers, Access(client, name))).close)
+    credentials = Credentials(api, shared.tokens, table.workers)
+    # Pods that are missing from the first list are removed, so it must not come from a master that is behind.
+    sink, selector = VersionSink(pods.on_change), f"spec.nodeName={name}"
+    pod_watch = Informer(watch_client, PODS, sink, field_selector=selector, consistent=True, paced=True)
+    return Parts(
+        tasks=tasks,
+        node=node,
+        registration=registration,
+        recorder=recorder,
+        facts=facts,
+        containerd=containerd,
+        runtime=runtime,
+        pleg=pleg,
+        pods=pods,
+        workers=table.workers,
+        shared=shared,
+        objects=objects,
+        tokens=shared.tokens,
+        qos=qos,
+        keeper=keeper,
+        pod_cidrs=pod_cidrs,
+        network=network,
+        csi=csi,
+        volume_report=volume_report,
+        logs=logs,
+        log_files=LogFiles(config, runtime, logs, facts, table.all_workers),
+        handlers=handlers,
+        api=api,
+        companion=Companion(client, config, lambda: node.node, handlers, node.tell_loaded, credentials),
+        pod_watch=pod_watch,
+        service_watch=Informer(watch_client, SERVICES, services, changed_fields=LINKED_FIELDS, paced=True),
+        watch_node=partial(node.watch, watch_client, (csi.seen, volume_report.seen, pod_cidrs.seen)),
+    )
+
+
+def _prepare_host(config: AgentConfig, registries: Registries) -> None:
+    for folder in (config.pods_dir, config.logs_dir):
+        folder.mkdir(parents=True, exist_ok=True)
+    config.pods_dir.chmod(0o750)
+    config.pods_dir.parent.chmod(0o700)  # It protects the logs and volumes below it, which are world-readable.
+    if config.host_paths:
+        kubelet_directories.make(config)
+    if config.real:
+        registries.load()
+    if config.own_network:
+        cni.recover_after_boot(config.cni_dir / "ipam", config.bridge)
+
+
+async def _start_containerd(config: AgentConfig, stack: AsyncExitStack) -> Containerd | None:
+    """Returns None if the node uses another runtime."""
+    if config.runtime in ("hollow", "docker") or config.cri_endpoint:
+        return None
+    try:
+        await asyncio.to_thread(netns.share)
+    except OSError as error:
+        log.warning("could not share the folder of network namespaces with `ip netns`: error=%s", error)
+    containerd = Containerd(config)
+    await containerd.start()
+    stack.push_async_callback(containerd.stop)
+    return containerd
+
+
+async def _connect_runtime(
+    config: AgentConfig, containerd: Containerd | None, registries: Registries, table: PodTable
+) -> Runtime:
+    if config.runtime == "hollow":
+        from .runtime.hollow import HollowRuntime
+
+        return HollowRuntime(config.pod_cidr or config.cluster_cidr, config.node_name, table.annotations)
+    if config.runtime == "docker":
+        from .daemons.docker import start
+
+        return await start(config, registries)
+    from .daemons.cri_wait import wait_for_cri
+    from .runtime.cri import CriRuntime
+
+    if containerd is None:
+        await wait_for_cri(config.cri_endpoint)
+    endpoint = config.cri_endpoint if containerd is None else containerd.endpoint
+    return CriRuntime(endpoint, lambda: table.workers.keys() | pods_on_disk(config))
+
+
+@dataclass
+class _FactsCache:
+    """Each pod needs the facts several times, and reading them takes many system calls."""
+
+    config: AgentConfig
+    node: NodeStatus
+    cgroups: Cgroups | None
+    cgroup_driver: CgroupDriver
+    _facts: NodeFacts | None = None
+    _read_at: float = 0.0
+
+    def get(self) -> NodeFacts:
+        if self._facts is None or time.monotonic() - self._read_at > FACTS_SECONDS:
+            self._facts, self._read_at = self._read(), time.monotonic()
+        return self._facts
+
+    def _read(self) -> NodeFacts:
+        config = self.config
+        return NodeFacts(
+            instance=instance_id(config),
+            name=config.node_name,
+            ips=(config.node_ip,),
+            memory_capacity=self.node.machine.memory,
+            pods_dir=config.pods_dir.resolve(),
+            logs_dir=config.logs_dir.resolve(),
+            cluster_dns=config.cluster_dns,
+            cluster_domain=config.cluster_domain,
+            resolv_conf=read_resolv_conf(config.resolv_conf),
+            real=config.real,
+            cgroup_driver=self.cgroup_driver,
+            unified=self.cgroups.container_settings() if self.cgroups is not None else {},
+        )

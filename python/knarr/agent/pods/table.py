@@ -1,0 +1,61 @@
+"""The pods that are bound to this node. The pod manager writes this table, and other parts read it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+
+from knarr.client.protocol import Object
+
+from .admission import Demands
+from .podspec import NodeFacts, cgroup
+from .worker import PodWorker
+
+
+@dataclass(frozen=True, slots=True)
+class ParkedPod:
+    """A pod that the agent keeps no copy of, because its namespace has used up its share of memory."""
+
+    name: str
+    memory_bytes: int
+    resource_version: str
+    is_deleting: bool
+
+
+class PodTable:
+    """All keys are pod uids."""
+
+    def __init__(self) -> None:
+        self.workers: dict[str, PodWorker] = {}
+        self.parked: dict[str, ParkedPod] = {}
+        self.retrying: dict[str, Object] = {}  # Their admission or update has raised an exception.
+
+    def __contains__(self, uid: str) -> bool:
+        return uid in self.workers or uid in self.parked or uid in self.retrying
+
+    def all_workers(self) -> list[PodWorker]:
+        return list(self.workers.values())
+
+    def active_pods(self) -> list[Object]:
+        return [worker.pod for worker in self.workers.values() if not worker.ended]
+
+    def running_pods(self) -> list[Object]:
+        return [worker.pod for worker in self.workers.values() if worker.is_running()]
+
+    def demands_except(self, uid: str) -> list[Demands]:
+        return [worker.demands for worker in self.workers.values() if worker.uid != uid and not worker.ended]
+
+    def host_ports(self) -> Iterator[tuple[str, str, int]]:
+        return (port for worker in self.workers.values() if not worker.ended for port in worker.demands.ports)
+
+    def cgroups(self, facts: NodeFacts) -> dict[str, str]:
+        """Map the cgroup of each pod that may have processes to its namespace."""
+        return {cgroup(w.pod, facts): w.namespace for w in self.workers.values() if not w.is_settled}
+
+    def annotations(self, uid: str) -> Mapping[str, str] | None:
+        worker = self.workers.get(uid)
+        return None if worker is None else worker.pod["metadata"].get("annotations") or {}
+
+    def objects_changed(self, uid: str) -> None:
+        if (worker := self.workers.get(uid)) is not None:
+            worker.objects_changed()
