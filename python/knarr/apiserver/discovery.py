@@ -54,7 +54,7 @@ _GROUP_PRIORITIES: Final = {
     "resource.k8s.io": 16200,
     "flowcontrol.apiserver.k8s.io": 16100,
 }
-# Those of the built-in versions, where they are not 15.
+# The priorities of the built-in versions that differ from the default of 15.
 _VERSION_PRIORITIES: Final = {
     ("", "v1"): 1,
     ("autoscaling", "v2"): 30,
@@ -65,8 +65,7 @@ _CUSTOM_PRIORITY: Final = Priority(1000, 100)
 
 
 class Registered(NamedTuple):
-    """What APIServices add. remote: the resources of the group versions that other servers serve, in the form of
-    aggregated discovery; None while a server is unavailable."""
+    """The additions of APIServices to discovery. `remote` has each server's resources, or None if it is down."""
 
     priorities: Mapping[GroupVersion, Priority] = MappingProxyType({})
     remote: Mapping[GroupVersion, list[Object] | None] = MappingProxyType({})
@@ -188,7 +187,7 @@ def _subresources(kind: Kind) -> list[Object]:
 
 
 def _verbs(kind: Kind) -> list[str]:
-    """Kubernetes sorts them, but not those of custom kinds."""
+    """Kubernetes sorts the verbs of built-in kinds only."""
     return [verb for verb in _CUSTOM_VERBS if verb in kind["verbs"]] if "custom" in kind else sorted(kind["verbs"])
 
 

@@ -78,7 +78,7 @@ class HealthChecks:
         for name in HOOKS[step]:
             self._gateway.set_live(name, True)
         self._pending.discard(step)
-        # Roles and all else that the gateway caches come from the store in this process. The steps read the rest.
+        # The gateway's caches read the local store, so they are in sync once all steps are done.
         self._gateway.set_ready("informer-sync", not self._pending)
 
     def check_log(self) -> None:

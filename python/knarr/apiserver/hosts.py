@@ -1,4 +1,4 @@
-"""Which host holds a name, and so whose certificates are valid.
+"""Records which host holds a name, and so whose certificates are valid.
 
 A host's certificates state when it joined. The gateway rejects those that are earlier than `valid-from` in the Secret
 kube-system/knarr-host-NAME (`authn/revocation.rs`). Nodes cannot read these Secrets, so the latest removals are also
@@ -38,7 +38,7 @@ def admit(local: Local, name: str, is_master: bool, replaces: bool) -> int:
 
 
 def revoke(local: Local, name: str, is_master: bool) -> None:
-    """Reject all that the holders of a name were given so far. Raises StatusError."""
+    """Revoke all certificates that were issued for a name so far. Raises StatusError."""
     known = _read(local, SECRET_PREFIX + name)
     valid_from = _later(known) + 1
     _tell_nodes(local, name, is_master or known.get("role") == "master", valid_from)
@@ -46,7 +46,7 @@ def revoke(local: Local, name: str, is_master: bool) -> None:
 
 
 def _later(known: Data) -> int:
-    """Now, unless the clock of another master was ahead."""
+    """The current time, but later than the recorded one, because another master's clock may be ahead."""
     before = known.get("valid-from", "")
     return max(int(time.time()), int(before) + 1 if before.isdecimal() else 0)
 
@@ -83,7 +83,7 @@ def _read(local: Local, name: str) -> Data:
 
 
 def _change(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
-    """Create or update a Secret, again if somebody else was faster."""
+    """Create or update a Secret, and retry after a conflict."""
     for _ in range(_TRIES_MAX):
         found = local.get(_secret(name))
         data = change(_data(found))

@@ -32,15 +32,12 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request. params: the parts of the path that the route's pattern names; headers: lower-case names.
-    query has the last value of each name, query_pairs all of them."""
-
     user: User
     method: str
     path: str
-    params: Mapping[str, str]
-    query: Mapping[str, str]
-    headers: Mapping[str, str]
+    params: Mapping[str, str]  # The values of the `{parameters}` in the route's pattern.
+    query: Mapping[str, str]  # The last value of each name; `query_pairs` has all values.
+    headers: Mapping[str, str]  # The names are in lower case.
     body: bytes
     query_pairs: Sequence[tuple[str, str]] = ()
 
@@ -87,44 +84,35 @@ class Response:
 
 @dataclass(frozen=True, slots=True)
 class StreamedResponse:
-    """A response with code 200 that is sent while it is produced, in the event loop of streams.py.
+    """A response with code 200 that is sent while it is produced, in the event loop of streams.py."""
 
-    subject: what to call such responses in a 429. weight: how much it counts for the limits. keep_alive: is sent while
-    there are no chunks.
-    """
-
-    subject: str
+    subject: str  # Names such responses in the message of a 429.
     content_type: str
     chunks: AsyncIterator[bytes]
-    weight: int
-    keep_alive: bytes = b""
+    weight: int  # How much it counts towards the limits.
+    keep_alive: bytes = b""  # This is sent while there are no chunks.
 
 
 @dataclass(frozen=True, slots=True)
 class Reads:
-    """A resource of the core group that a GET of another path reads. Authorization, flow control and audit treat the
-    request as a `get` of it. The other fields name query parameters; when: one that must be `true`."""
+    """Makes authorization, flow control and audit treat a GET as a `get` of this resource of the core group."""
 
     resource: str
     subresource: str = ""
-    namespace_from: str = ""
-    name_from: str = ""
-    when: str = ""
+    namespace_from: str = ""  # The query parameter with the namespace.
+    name_from: str = ""  # The query parameter with the object's name.
+    when: str = ""  # A query parameter that must be `true`.
 
 
 @dataclass(frozen=True, slots=True)
 class Route:
-    """A method and a path pattern with `{parameters}`, and the handler.
-
-    authorizes: the handler checks permissions, so every authenticated user reaches it. Not for the path of a resource.
-    reads: the first that applies takes the place of the path.
-    """
+    """A method and a path pattern with `{parameters}`, and the handler."""
 
     method: str
     pattern: str
     handler: Callable[[Any, Request], Response | StreamedResponse]  # Its first argument is the `ApiServer`.
-    authorizes: bool = False
-    reads: Sequence[Reads] = ()
+    authorizes: bool = False  # The handler checks permissions itself. This is not allowed on a resource's path.
+    reads: Sequence[Reads] = ()  # The first that applies is authorized instead of the path.
 
 
 def wants_table(request: Request) -> bool:
@@ -132,7 +120,7 @@ def wants_table(request: Request) -> bool:
 
 
 def answer(request: Request, value: Object, code: int = 200, protobuf: bool = True) -> Response:
-    """An object in the client's preferred encoding, out of those its type has. protobuf: whether it has that one."""
+    """Encode an object as the client prefers. `protobuf` says whether its type has that encoding."""
     encoding = _encoding(request, protobuf)
     if encoding == PROTOBUF:
         return Response(code, codec.protobuf_encode(value), PROTOBUF)

@@ -25,8 +25,8 @@ from knarr.errors import StatusError
 
 log = logging.getLogger("knarr.apiserver")
 
-_PERIOD: Final = 1.0  # seconds between two checks of which masters can serve; one that cannot is removed within 5
-_REPAIR: Final = 10.0  # seconds between two looks at whether the endpoints are still as written (kube-apiserver's)
+_PERIOD: Final = 1.0  # A master that cannot serve leaves the endpoints within 5 seconds.
+_REPAIR: Final = 10.0  # How often changed endpoints are restored, as in kube-apiserver.
 _API_SERVICE: Final = {
     "apiVersion": "v1",
     "kind": "Service",
@@ -63,8 +63,7 @@ class Leading:
             self._thread.join()
 
     def reconcile(self, options: Options, seconds: float) -> None:
-        """Do the pending tasks; if there are none, wait this long for another term. Raises StatusError for a refused
-        write."""
+        """Wait up to `seconds` for a new term, then do the leader's tasks. Raises StatusError for a rejected write."""
         term = self._registry.gateway.leads(self._term, seconds)
         if not term:
             self._term = term
@@ -76,7 +75,7 @@ class Leading:
             self._term = term
         self._write_pending(local, options)
         masters = self._serving_masters(options)
-        members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists those that run
+        members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists only running ones.
         if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR:
             bootstrap.publish(local, masters, options.port, members)
             self._published = [*masters, *members]
@@ -84,8 +83,8 @@ class Leading:
         self._types.reconcile(local)
 
     def _write_pending(self, local: Local, options: Options) -> None:
-        """In an existing cluster, its admission policies or webhooks may reject these writes. The server must still
-        serve, or nobody could correct those. So a rejected write is logged, and repeated at the next look."""
+        """Admission policies or webhooks may reject these writes. The server must still serve, or nobody could correct
+        them. So a rejected write is logged and retried."""
         for write, last_error in list(self._pending.items()):
             try:
                 write(local, options)
@@ -113,7 +112,7 @@ class Leading:
     def _run(self, options: Options) -> None:
         while not self._ended.is_set():
             try:
-                self._quota.reconcile(options.quota)  # on every master
+                self._quota.reconcile(options.quota)  # Followers do this too.
                 self.reconcile(options, _PERIOD)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("a task of the leader failed", extra={"error": str(error)})

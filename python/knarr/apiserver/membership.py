@@ -1,5 +1,5 @@
-"""Whether a change of the masters is safe. Each is asked directly, because only the leader hears from all of them, and
-it notices a failure only after seconds."""
+"""Checks that a membership change is safe. Each master is probed directly, because only the leader gets heartbeats from
+all of them, and it takes seconds to notice a failure."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def api_addresses(members: Iterable[Object]) -> list[str]:
 
 
 def working(server: RouteContext, members: list[Object]) -> list[Object]:
-    """Those that are ready, in this server's group."""
+    """The members that are ready and belong to this server's group."""
     own = server.store.standing()["member"]
     others = [each for each in members if each["id"] != own]
     ca = Path(server.pki_dir or "", "ca.crt").read_bytes() if others else b""
@@ -45,7 +45,7 @@ def require_majority_without(server: RouteContext, member: Object) -> None:
 
 
 def replaced_by(server: RouteContext, name: str) -> Object | None:
-    """The member whose place a host with this name can take; None if there is none. Raises Conflict if it works."""
+    """The member that a host with this name would replace, if any. Raises Conflict if that member is healthy."""
     member = next((each for each in server.store.members()[1] if each["name"] == name), None)
     if member is None or is_on_etcd(server):
         return None

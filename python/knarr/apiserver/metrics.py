@@ -40,7 +40,7 @@ def server_metrics(
     scheduler: _core.Scheduler | None,
     version: Mapping[str, str],
 ) -> str:
-    """None of them needs a leader."""
+    """Collecting these metrics needs no leader."""
     standing, stats, sizes = store.standing(), store.stats(), quota.describe()
     is_embedded = "log_bytes" in stats
     families = [

@@ -27,12 +27,12 @@ Kind = Mapping[str, Any]
 _RESOURCE: Final = ("admissionregistration.k8s.io", "v1", "validatingadmissionpolicies")
 _MANAGER: Final = {"fieldManager": "validatingadmissionpolicy-status", "force": "true"}
 _APPLY: Final = "application/apply-patch+yaml"
-_KINDS_MAX: Final = 10  # of one rule
+_KINDS_MAX: Final = 10  # At most so many kinds are checked for each rule.
 _PREFIX: Final = "#/definitions/"
 
 
 class TypeChecks:
-    """The policies that have been checked, by their revisions."""
+    """Checks each revision of a policy once."""
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
@@ -114,8 +114,7 @@ def _kinds(groups: list[str], versions: list[str], resources: list[str], known: 
 
 
 class Schemas:
-    """Schemas of kinds in which every reference is replaced by what it refers to. schema_of: reads that of a custom
-    kind."""
+    """The schemas of kinds, with all references inlined. `schema_of` reads a custom kind's schema."""
 
     def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self._schema_of = schema_of
@@ -138,7 +137,7 @@ class Schemas:
 
 
 def inline(schema: Object, definitions: Mapping[str, Object], above: tuple[str, ...] = ()) -> Object:
-    """The schema with all definitions in their places. One that contains itself ends in an object without fields."""
+    """Replace references by their definitions. A recursive reference becomes an object without fields."""
     if "$ref" in schema:
         name = schema["$ref"].removeprefix(_PREFIX)
         if name in above:

@@ -20,11 +20,11 @@ log = logging.getLogger("knarr.apiserver")
 
 @dataclass(frozen=True, slots=True, order=True)
 class MasterQuota:
-    """The quota that one master allows. is_set: it comes from the setting, not from the master's memory."""
+    """The quota that one master allows."""
 
     bytes: int
     master: str
-    is_set: bool = False
+    is_set: bool = False  # It comes from the setting, not from the size of the master's memory.
 
 
 class SharedQuota:
@@ -63,8 +63,7 @@ class SharedQuota:
             log.warning("could not publish the store's quota", extra={"error": str(error)})
 
     def _masters(self, published: Iterable[str]) -> set[str]:
-        """The names of those that count. On etcd, only running masters are members; a stopped one counts as long as its
-        Node exists."""
+        """The masters whose quota counts. On etcd, a stopped master is no member, but counts while its Node exists."""
         members = {each["name"] for each in self._store.members()[1]}
         absent = [name for name in published if name not in members]
         if absent and "log_bytes" not in self._store.stats():

@@ -68,8 +68,7 @@ class Registry:
 
 
 def _summarize(document: bytes) -> Object:
-    """What discovery and OpenAPI need of a kind's document. The schemas of custom kinds are large, and are read again
-    when they are needed."""
+    """A kind's document for discovery and OpenAPI. A custom kind's schema is large, so it is left out."""
     known: Object = json.loads(document)
     if "custom" in known:
         known["custom"] = {key: value for key, value in known["custom"].items() if key != "schema"}

@@ -26,18 +26,16 @@ _FIELDS: Final = (
 
 
 class RunningPod(NamedTuple):
-    """labels: as JSON. containers: the names of the running ones. annotations: those that hollow nodes obey."""
-
     namespace: str
     name: str
     node: str
-    labels: bytes
-    containers: list[str]
-    annotations: Mapping[str, str]
+    labels: bytes  # They are encoded as JSON.
+    containers: list[str]  # The names of the running containers.
+    annotations: Mapping[str, str]  # Only those that set the usage on hollow nodes.
 
 
 def list_running(local: Local, namespace: str, selectors: Mapping[str, str]) -> Iterator[RunningPod]:
-    """selectors: the parameters of a list. Raises StatusError."""
+    """`selectors` are the query parameters of the list. Raises StatusError."""
     fields = ",".join(filter(None, ("status.phase=Running", selectors.get("fieldSelector"))))
     query = {**selectors, "fieldSelector": fields, "limit": str(_NAMESPACE_PAGE if namespace else _CLUSTER_PAGE)}
     while True:
@@ -53,7 +51,7 @@ def get_running(local: Local, namespace: str, name: str) -> list[RunningPod]:
 
 
 def _read_page(text: bytes) -> tuple[list[RunningPod], str]:
-    """Also returns the token of the next page."""
+    """The running pods of a page, and its continue token."""
     view = _core.View(_FIELDS)
     view.begin()
     version, token = view.page(text)

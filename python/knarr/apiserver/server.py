@@ -262,7 +262,7 @@ class ApiServer:
         self.gateway.set_metrics("store", text + self.host_metrics())
 
     def set_documents(self, ca: bytes) -> None:
-        """What anonymous clients and token verifiers may request: the version, the CA, the public keys of tokens."""
+        """Publish the static documents: the version, the CA, and the public keys of tokens."""
         keys = self.gateway.jwks()
         discovery = {
             "issuer": self.issuer,
@@ -312,16 +312,16 @@ class ApiServer:
 
         context: RouteContext = self
 
-        def handle(asked: Any) -> CoreResponse:
+        def handle(incoming: Any) -> CoreResponse:
             request = Request(
-                user=_user(asked.user),
-                method=asked.method,
-                path=asked.path,
-                params=asked.params,
-                query=dict(asked.query),
-                headers=asked.headers,
-                body=bytes(asked.body),
-                query_pairs=asked.query,
+                user=_user(incoming.user),
+                method=incoming.method,
+                path=incoming.path,
+                params=incoming.params,
+                query=dict(incoming.query),
+                headers=incoming.headers,
+                body=bytes(incoming.body),
+                query_pairs=incoming.query,
             )
             try:
                 if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith(_NO_DRY_RUN):

@@ -1,4 +1,4 @@
-"""Whose share a request takes."""
+"""Limits each user's share of the routes that Python handles."""
 
 from __future__ import annotations
 

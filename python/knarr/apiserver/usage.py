@@ -28,20 +28,20 @@ from knarr.kits.objects import Object
 if TYPE_CHECKING:
     import ssl
 
-Container = tuple[str, str, str]  # namespace, pod, name; of the node itself: three times ""
+Container = tuple[str, str, str]  # Namespace, pod and name; all are empty for the node itself.
 
 CPU: Final = "knarr.dev/cpu"
 MEMORY: Final = "knarr.dev/memory"
 _HOLLOW: Final = {CPU: "1m", MEMORY: "8Mi"}
-_FRESH: Final = 10.0  # metrics may be this many seconds old
-_RECENT: Final = 60.0  # the CPU average may cover this many seconds
-_WINDOW_MAX: Final = 86400.0  # seconds; readings that are further apart are from a clock that was set
-_APART: Final = 1.0  # seconds between two samples if there is no earlier one to compare with
+_FRESH: Final = 10.0
+_RECENT: Final = 60.0  # The longest window of a CPU average.
+_WINDOW_MAX: Final = 86400.0  # Readings that are more seconds apart come from a clock that was reset.
+_APART: Final = 1.0  # The delay before a second sample, if there is no earlier one.
 _TIMEOUT: Final = 5.0  # seconds
-_AT_ONCE: Final = 32  # nodes
+_AT_ONCE: Final = 32
 _BATCH: Final = 512  # nodes whose first and second samples are taken together
 _READS_PER_SECOND: Final = 100  # with more nodes than this allows, metrics stay fresh for longer
-_WAIT: Final = 15.0  # seconds that a request waits for nodes without metrics
+_WAIT: Final = 15.0  # How long a request waits for nodes without metrics.
 _PORT: Final = 10250
 _VALUE_MAX: Final = 2**63
 _NODE: Final = ("", "", "")
@@ -52,20 +52,17 @@ _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 
 
 class Sample(NamedTuple):
-    """A node's counters at a time of this process's clock. cpu: seconds; memory: bytes. measured: when the node read
-    each CPU counter, in seconds of its own clock. A kubelet repeats a reading for some seconds."""
+    """One reading of a node's counters. A kubelet repeats a reading for some seconds."""
 
-    at: float
-    cpu: dict[Container, float]
-    memory: dict[Container, float]
-    measured: dict[Container, float]
+    at: float  # By this process's monotonic clock.
+    cpu: dict[Container, float]  # In seconds.
+    memory: dict[Container, float]  # In bytes.
+    measured: dict[Container, float]  # When the node read each CPU counter, by its own clock.
 
 
 class Use(NamedTuple):
-    """cpu: billionths of a core; memory: bytes."""
-
-    cpu: int
-    memory: int
+    cpu: int  # In nanocores.
+    memory: int  # In bytes.
 
 
 class Window(NamedTuple):
@@ -82,7 +79,7 @@ class Figures(NamedTuple):
     windows: Mapping[Container, Window]
 
     def window(self, containers: Sequence[Container] = (_NODE,)) -> Window:
-        """The one that covers the averages of these."""
+        """The window that covers all these containers."""
         windows = [self.windows[each] for each in containers]
         return Window(min(each.start for each in windows), max(each.end for each in windows))
 
@@ -130,7 +127,7 @@ def _in_background(work: Callable[[], None]) -> None:
 
 
 class Usage:
-    """The latest usage of all nodes. fetch: returns a node's text; raises OSError."""
+    """The latest usage of all nodes. `fetch` returns a node's metrics as text, or raises OSError."""
 
     def __init__(self, fetch: Callable[[Object], str], sleep: Callable[[float], None] = time.sleep) -> None:
         self._fetch = fetch
@@ -142,7 +139,7 @@ class Usage:
         self._fresh, self._recent = _FRESH, _RECENT
 
     def of(self, nodes: Iterable[Object]) -> dict[str, Figures]:
-        """By node name. Nodes that do not respond, or that have not been read in time, are omitted."""
+        """The usage by node name. Nodes that do not respond in time are omitted."""
         wanted = {node["metadata"]["name"]: node for node in nodes}
         with self._changed:
             self._fresh = max(_FRESH, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
@@ -230,7 +227,7 @@ def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
 
 def from_agent(pki_dir: str | None, node: Object) -> str:
     """Read a node's metrics. Raises OSError."""
-    import http.client  # with ssl and email it takes megabytes, which a server without clients of metrics saves
+    import http.client  # Imported late, because it takes megabytes with ssl and email.
 
     context, (host, port) = agent_tls(pki_dir), agent_address(node)
     connection = http.client.HTTPSConnection(host, port, timeout=_TIMEOUT, context=context)
@@ -249,7 +246,7 @@ def from_agent(pki_dir: str | None, node: Object) -> str:
 def is_hollow(node: Object) -> bool:
     """Whether it is a hollow node, which runs no containers."""
     version: str = (node["status"].get("nodeInfo") or {}).get("containerRuntimeVersion", "")
-    return not version or version.startswith("hollow:")  # those of load tests name no runtime
+    return not version or version.startswith("hollow:")  # The nodes of load tests name no runtime.
 
 
 def hollow(annotations: Mapping[str, str]) -> Use:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def local_kubeconfig() -> Path:
-    """That of the cluster in the default data directory."""
+    """The administrator's kubeconfig in the default data directory."""
     from knarr.cluster.config import resolved
     from knarr.cluster.refusal import Refusal
 
@@ -17,7 +17,7 @@ def local_kubeconfig() -> Path:
 
 
 def write_utf8() -> None:
-    """Like kubectl, whatever the locale. Bytes of an argument that are not UTF-8 are written unchanged."""
+    """Write UTF-8 in any locale, like kubectl. Bytes of an argument that are not UTF-8 are written unchanged."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
             stream.reconfigure(encoding="utf-8", errors="surrogateescape")

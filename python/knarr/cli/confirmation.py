@@ -9,7 +9,7 @@ import click
 
 
 def confirm_on_terminal(question: str) -> None:
-    """Ask if somebody can see the question and answer it; scripts go on. Raises click.Abort."""
+    """Ask for confirmation on a terminal; scripts continue without it. Raises click.Abort."""
     if _is_interactive():
         click.confirm(question, abort=True, err=True)
 

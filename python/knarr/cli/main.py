@@ -49,13 +49,13 @@ def main() -> None:
     except Refusal as refusal:
         print(refusal.text(), file=sys.stderr)
         sys.exit(1)
-    except OSError as cause:  # the machine's refusal: a full disk, a missing permission
+    except OSError as cause:  # For example, the disk is full or a permission is missing.
         print(refused_by_machine(cause).text(), file=sys.stderr)
         sys.exit(1)
 
 
 def _is_for_kubectl(arguments: list[str]) -> bool:
-    """One of its commands, aliases or plugins. knarr's own commands win, and their processes do not import kubectl."""
+    """Whether this is a command, alias or plugin of kubectl. knarr's own commands win, without importing kubectl."""
     if {*arguments[:1]} & {*verb_names()}:
         return False
     from knarr import kubectl

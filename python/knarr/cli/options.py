@@ -46,7 +46,7 @@ def option_of(setting: Setting) -> Function:
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
         items = tuple(item for each in given for item in split_items(each))
-        # an empty name is an unset variable, which validation must see
+        # An empty name usually comes from an unset shell variable. Keep it, so that validation rejects it.
         return given if setting.key == "tls-san" and "" in given else items
 
     flag = f"--{setting.key}"
@@ -68,17 +68,14 @@ def with_options(function: Function, declared: Sequence[Setting]) -> Function:
 
 
 def store_files(function: Function) -> Function:
-    """How to use the etcd of --store."""
     return with_options(function, declarations.STORE_ACCESS)
 
 
 def joining(function: Function) -> Function:
-    """Which cluster to join, and as what."""
     return with_options(function, declarations.JOIN)
 
 
 def cluster(function: Function) -> Function:
-    """The settings of a host."""
     return with_options(function, declarations.HOST)
 
 

@@ -1,5 +1,5 @@
 """The part of a cluster that runs on one machine: its files, certificates and processes.
 
 Knows: the layout of the data directory, the CA, and how to start, watch and stop the roles (server, controllers,
-agent). Does not know: requests, reconciles, pods. Start reading at `supervisor.py`, which `knarr up` runs.
+agent). Does not know: requests, reconciles, pods. Start reading at `lifecycle.py`; pyproject.toml lists the layers.
 """

@@ -1,4 +1,4 @@
-"""The settings of one host of a cluster.
+"""Loads and resolves the settings of a host, which settings/declarations.py declares.
 
 The settings are saved in `config.json` in the data directory. So each role can be started with just `knarr ROLE
 --data-dir D`, and a second `knarr up` needs no flags to start the same cluster again. If that file is lost, its copy
@@ -35,7 +35,7 @@ from knarr.cluster.settings.declarations import Config as Config
 from knarr.cluster.settings.setting import OFF
 from knarr.cluster.settings.validation import checked
 
-# what config.json may contain for a field of Config, by its annotation
+# Validators for the values in config.json, by the annotation of their field.
 JSON_TYPES: dict[str, Callable[[Any], bool]] = {
     "str": lambda value: isinstance(value, str),
     "str | None": lambda value: value is None or isinstance(value, str),

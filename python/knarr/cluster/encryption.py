@@ -19,8 +19,8 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
 
 PATH = "/knarr/v1/encryption"
-STEP_SECONDS_MAX = 600.0  # without progress; a purge takes as long as a snapshot
-OBSTACLE_SECONDS_MAX = 5.0  # the masters retry every second, and a new leader first takes the others for down
+STEP_SECONDS_MAX = 600.0  # The longest time without progress. A purge takes as long as a snapshot.
+OBSTACLE_SECONDS_MAX = 5.0  # Masters retry every second, and a new leader briefly sees the others as down.
 CONTINUES = "the masters continue by themselves; `knarr secrets status` shows how far they are"
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/encryption.md"
 Status = dict[str, Any]
@@ -57,14 +57,14 @@ def enable(config: Config, say: Say) -> Status:
     require_master(config)
     with failing_as("cannot enable encryption", "see docs/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
-    found, patience = await_finished(config, say), Deadline(OBSTACLE_SECONDS_MAX)
+    found, grace = await_finished(config, say), Deadline(OBSTACLE_SECONDS_MAX)
     while copies := [f"{path} on {each['name']}" for each in found["masters"] for path in each["plainCopies"]]:
-        if patience.expired():
+        if grace.expired():
             raise Refusal(
                 f"Secrets are encrypted, but these older copies may hold them in plain form: {', '.join(copies)}",
                 "make a new backup, then delete them or move them to a safe place",
             )
-        time.sleep(0.2)  # the masters are looking at their files again
+        time.sleep(0.2)  # The masters are checking their files again.
         found = status(config)
     return found
 
@@ -81,7 +81,7 @@ def rotate(config: Config, say: Say) -> Status:
 
 def await_finished(config: Config, say: Say) -> Status:
     found: Status = {}
-    deadline, patience = Deadline(STEP_SECONDS_MAX), Deadline(OBSTACLE_SECONDS_MAX)
+    deadline, grace = Deadline(STEP_SECONDS_MAX), Deadline(OBSTACLE_SECONDS_MAX)
 
     def pending() -> str:
         try:
@@ -96,11 +96,11 @@ def await_finished(config: Config, say: Say) -> Status:
             return ""
         cause, refusal_due = remaining(found), obstacle(config, found)
         deadline.progress(cause)
-        patience.progress((cause, refusal_due and refusal_due.message))
+        grace.progress((cause, refusal_due and refusal_due.message))
         # Masters that are neither down nor failing still make progress.
         working = any(each["pending"] and not each["down"] and not each["problem"] for each in found["masters"])
         failing = any(each["problem"] for each in found["masters"])
-        if refusal_due is not None and (failing or not working) and patience.expired():
+        if refusal_due is not None and (failing or not working) and grace.expired():
             raise refusal_due
         return cause
 
@@ -119,7 +119,7 @@ def remaining(found: Status) -> str:
 
 
 def obstacle(config: Config, found: Status) -> Refusal | None:
-    """What needs an administrator, if anything."""
+    """The problem that an administrator must solve before the change can finish, if any."""
     for each in found["masters"]:
         if each["down"]:
             remove = f"knarr host remove {each['name']}"
@@ -139,7 +139,7 @@ def status_lines(found: Status) -> list[str]:
 
 
 def status_problem(found: Status) -> Refusal | None:
-    """For `knarr status`. A master whose key file is gone would not start again."""
+    """The first problem that a master reports. One whose key file is gone would not start again."""
     for each in found.get("masters", ()):
         if each["problem"]:
             hint = f"run `knarr status` on {each['name']}; see docs/encryption.md"

@@ -50,7 +50,7 @@ async def _save(where: str, name: str, archive: Path) -> None:
     await answering(where, DOCKER_SECONDS)
     store = DockerStore(Engine(where))
     try:
-        await store.image_id(name)  # it says so if there is no such image
+        await store.image_id(name)  # This raises a clear error if the image does not exist.
         with await asyncio.to_thread(archive.open, "wb") as file:
             async for piece in store.export(name):
                 await asyncio.to_thread(file.write, piece)

@@ -35,11 +35,11 @@ STALL_SECONDS = 120.0
 
 
 class Image(NamedTuple):
-    """An image in the list. there, wanted: how many nodes have it, and how many should."""
+    """An image in the cluster's list."""
 
     entry: Entry
-    there: int
-    wanted: int
+    there: int  # How many nodes have it.
+    wanted: int  # How many nodes should have it.
 
 
 def load(config: Config, source: str, nodes: Sequence[str], say: Say) -> None:
@@ -83,7 +83,7 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
     """Wait until the Ready nodes have an image, and return the other nodes that lack it. Raises Refusal with each
     node's reason once none of them makes progress."""
     deadline, said = Deadline(STALL_SECONDS), ""
-    # A node ends a stalled attempt itself, so one that goes on is progress. A retry counts once it gets further.
+    # Nodes abort stalled transfers, so a running one is progress. A retry counts once it outlasts the earlier attempts.
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()
@@ -107,7 +107,7 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
 
 
 def missing(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
-    """The names of the nodes that still lack the image, Ready ones first."""
+    """The names of the Ready nodes that lack the image, and those of the other nodes that lack it."""
     waiting: tuple[list[str], list[str]] = ([], [])
     for node in nodes:
         if entry.is_for(node["metadata"]["name"]) and runs_images(node) and not has(node, entry):

@@ -61,7 +61,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
         notify.ready()
 
     try:
-        if not notify.awaited():  # if detached, the parent process has already started the output
+        if not notify.awaited():  # If detached, the parent process has already done this.
             begin(config)
         Supervisor(config, serving).run()
     except (Refusal, OSError) as cause:
@@ -133,7 +133,7 @@ def begin(config: Config) -> None:
 
 
 def refuse_unfit(config: Config, say: Say) -> None:
-    """Report problems of the host and conflicts before anything is changed. say: gets the warnings. Raises Refusal."""
+    """Check the host before anything is changed, and pass warnings to `say`. Raises Refusal."""
 
     def check_host() -> None:
         from knarr.cluster import checks
@@ -228,14 +228,14 @@ def fork_supervisor(config: Config, say: Say) -> None:
         supervise_detached(config, writer)
     os.close(writer)
     os.set_blocking(reader, False)
-    heard = False
+    is_ready = False
 
     def announced() -> bool:
-        nonlocal heard
-        heard = heard or hear(reader, config)
-        if heard and supervisor_of(config) is None:
+        nonlocal is_ready
+        is_ready = is_ready or hear(reader, config)
+        if is_ready and supervisor_of(config) is None:
             raise SupervisorEnded(config)
-        return heard
+        return is_ready
 
     try:
         await_ready(config, say, Process.of(child), announced)
@@ -256,7 +256,7 @@ def await_supervisor(config: Config, say: Say, supervisor: Process | None) -> No
 
 
 def enable_unit(config: Config, say: Say, unit: systemd.Unit) -> bool:
-    """Let the cluster start at boot. Returns whether it did not before."""
+    """Enable the unit. Returns whether it was disabled before."""
     save_proxies(config.data_dir)
     changed = unit.set_enabled(True)
     if changed:
@@ -310,10 +310,10 @@ def hear(reader: int, config: Config) -> bool:
     """Whether the detached supervisor has reported that all roles serve. Raises the Refusal that it reported, or if it
     ended without one."""
     try:
-        said = os.read(reader, 65536)
+        received = os.read(reader, 65536)
     except BlockingIOError:
         return False
-    message = json.loads(said) if said.endswith(b"\n") else {}
+    message = json.loads(received) if received.endswith(b"\n") else {}
     if message.get("refused"):
         raise Refusal(message["refused"], message.get("hint", ""))
     if not message.get("ready"):
@@ -326,7 +326,7 @@ def down(config: Config, say: Say) -> None:
     from knarr.cluster.supervision import node_netns
 
     with ExitStack() as stack:
-        # before the processes that keep the namespace alive end
+        # Open the namespace first, while its processes still keep it alive.
         node = node_netns.find(config)
         if node is not None:
             stack.callback(os.close, node)

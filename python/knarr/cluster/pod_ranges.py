@@ -27,7 +27,7 @@ NODES_PER_PAGE = 500
 
 
 class Use(NamedTuple):
-    """How many nodes have their part of a range, and how many can."""
+    """How many nodes have a subnet of a range, and how many fit into it."""
 
     network: IPv4Network
     nodes: int
@@ -41,7 +41,7 @@ def listed(config: Config) -> list[Use]:
 
 
 def add(config: Config, text: str, warn: Callable[[str], None] = ignore, restore: bool = False) -> Use:
-    """restore: the range was lost, and Nodes still have their parts of it. Raises Refusal."""
+    """Add a pod range. `restore` allows one that was lost while Nodes still use it. Raises Refusal."""
     try:
         network = parse_range(text)
     except ValueError as error:
@@ -74,7 +74,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", ANOTHER)
-        # Earlier releases reserved a Node's part only within a known range. Another could be assigned again.
+        # Earlier releases reserved a Node's subnet only within a known range, so others could be assigned twice.
         for own in (own for own in _ranges_of(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):
@@ -133,7 +133,7 @@ def _ipv4(texts: Sequence[str]) -> list[IPv4Network]:
 
 
 def _nodes(config: Config) -> Iterator[Object]:
-    """Only the fields that matter here."""
+    """List the Nodes, with only their names, annotations, specs and addresses."""
     token = ""
     while True:
         page = call(config, "GET", f"/api/v1/nodes?{urlencode({'limit': NODES_PER_PAGE, 'continue': token})}")

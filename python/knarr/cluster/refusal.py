@@ -32,7 +32,7 @@ class Refusal(Exception):
 
 
 def refused_by_machine(cause: OSError, fallback: str | os.PathLike[str] = "") -> Refusal:
-    """A system error as a message for the user. fallback: what it is about, if the error does not contain a name."""
+    """Convert a system error to a message for the user. `fallback` is the path to show if the error has none."""
     named: str | bytes | os.PathLike[str] = fallback if cause.filename is None else cause.filename
     why = cause.strerror or str(cause)
     return Refusal(f"{os.fsdecode(named)}: {why}" if named else why, HINTS.get(cause.errno or 0, "check what is there"))

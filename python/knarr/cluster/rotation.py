@@ -42,7 +42,7 @@ from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time, parse_time
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
-FOLLOWED = "followed"  # in the Secret: SERIAL:TIME, since when all have followed the stage `renewed`
+FOLLOWED = "followed"  # The Secret's key with SERIAL:TIME, the time when all hosts had reached `renewed`.
 ROTATION_LEVEL = 5  # the feature level whose masters follow a rotation
 PAGE = 500
 POLL_SECONDS = 0.25
@@ -70,19 +70,18 @@ class Laggard:
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """The newest state that this master can verify. secret: None if it does not exist. is_lost: the Secret lacks the
-    state, which is this master's copy."""
+    """The newest state that this master can verify."""
 
-    secret: Object | None
+    secret: Object | None  # None if the Secret does not exist.
     state: Rotation | None
-    is_lost: bool = False
+    is_lost: bool = False  # The Secret lacks the state, so `state` is this master's copy.
 
 
 def published(config: Config) -> Published:
     """Raises ApiError, Refusal."""
     require_master(config)
     pki = config.paths.pki
-    own = rotation_state.own(pki)  # first, so that it cannot be newer by chance
+    own = rotation_state.own(pki)  # Read it first, so that a race cannot make it newer than the Secret.
     try:
         secret = call(config, "GET", f"{SECRETS}/{SECRET}")
     except NotFound:
@@ -151,14 +150,14 @@ def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
 
 
 def behind(config: Config, state: Rotation, skipped: Sequence[str] = ()) -> list[Laggard]:
-    """Who has not followed. skipped: patterns of names; no master can be skipped. Raises ApiError, Refusal."""
+    """`skipped` has patterns of names to ignore; masters cannot be skipped. Raises ApiError, Refusal."""
 
     def counts(each: Laggard) -> bool:
         return each.kind == "master" or not any(fnmatchcase(each.name, pattern) for pattern in skipped)
 
     masters = {each["name"] for each in group(config)["members"]}
     nodes = list(_listed(config, "/api/v1/nodes"))
-    if config.store:  # there only running masters are members
+    if config.store:  # On etcd, only running masters are members.
         masters |= {each["metadata"]["name"] for each in nodes if CONTROL_PLANE in each["metadata"].get("labels", {})}
     hosts = list(filter(counts, hosts_behind(nodes, masters, state.serial)))
     return hosts or list(filter(counts, _objects_behind(config, state)))
@@ -171,16 +170,16 @@ def _summary(laggards: Sequence[Laggard]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Driver:
-    """Takes a rotation forward. seconds: how long a stage may make no progress. skipped: as for `behind`."""
+    """Advances a rotation."""
 
     config: Config
     say: Say
-    seconds: float
-    skipped: Sequence[str] = ()
+    seconds: float  # How long a stage may make no progress.
+    skipped: Sequence[str] = ()  # Patterns for the names of nodes and objects not to wait for.
 
     def rotate(self, keys: Sequence[str], pause: bool) -> Rotation:
-        """Start a rotation, or continue the present one, until all have followed `renewed`; with pause, `trusted`.
-        keys: empty for all, or for those of the present rotation. Raises Refusal."""
+        """Start or continue a rotation, until all hosts reach `renewed`, or `trusted` with `pause`. Empty `keys` means
+        all keys, or those of the current rotation. Raises Refusal."""
         keys = [key for key in KEYS if key in keys]
         state = self._read()
         if state is None or state.stage == RETIRED:
@@ -203,7 +202,7 @@ class Driver:
         return state
 
     def retire(self, grace_seconds: float) -> Rotation:
-        """The last stage. grace_seconds: how long pods must have had their new tokens. Raises Refusal."""
+        """Retire the old keys, once pods have had their new tokens for `grace_seconds`. Raises Refusal."""
         state = self._read()
         if state is None or state.stage in (TRUSTED, SIGNING):
             what = "no key is being replaced" if state is None else "the old keys are still in use"
@@ -226,7 +225,7 @@ class Driver:
             return published(self.config).state
 
     def _wait(self, what: str, pending: Callable[[], str], hint: str, deadline: Deadline) -> None:
-        """Errors are reasons to wait, because this host's certificates and the leader may be changing."""
+        """Wait, and retry after errors, because this host's certificates and the leader may be changing."""
 
         def cause() -> str:
             try:
@@ -239,7 +238,7 @@ class Driver:
         wait_until(what, cause, deadline, hint, self.say)
 
     def _publish(self, before: Rotation | None, state: Rotation) -> Rotation:
-        """Write a state, unless another has followed `before`. Returns the one that counts."""
+        """Write a state, unless another has already replaced `before`. Returns the current state."""
         result = [state]
 
         def pending() -> str:
@@ -264,7 +263,7 @@ class Driver:
             if found.is_lost:
                 _write(self.config, found, {FIELD: rotation_state.own_document(self.config.paths.pki)})
             if found.state is not None and found.state.serial > state.serial:
-                return ""  # another command has seen all follow
+                return ""  # Another command has already finished this stage.
             laggards = behind(self.config, state, self.skipped)
             deadline.progress(len(laggards))
             return _summary(laggards)
@@ -274,7 +273,7 @@ class Driver:
             self.say(f"{state.stage}: {OUTCOMES[state.stage]}")
 
     def _followed_since(self, state: Rotation) -> int:
-        """When all were first seen to have followed, in seconds since the epoch."""
+        """When all hosts were first seen at this stage, in seconds since the epoch."""
         since = [int(time.time())]
 
         def pending() -> str:
@@ -290,7 +289,7 @@ class Driver:
         return since[0]
 
     def _delete_join_tokens(self, state: Rotation) -> None:
-        """Whoever had the old keys may know them, and would get new credentials with them."""
+        """Whoever had the old keys may know the join tokens, and could get new credentials with them."""
         with failing_as("cannot list the tokens"):
             found = list(_listed(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
         for secret in found:

@@ -28,11 +28,11 @@ from knarr.cluster.waiting import Say
 
 @dataclass(frozen=True, slots=True)
 class Requested:
-    """What the user asks for. values: by field, for `settle`. origins: file and line, by flag."""
+    """The flags, merged with the configuration file."""
 
     data_dir: str
-    values: dict[str, Any]
-    origins: dict[str, str]
+    values: dict[str, Any]  # By field name.
+    origins: dict[str, str]  # The file and line of each value from the file, by flag.
 
     @contextmanager
     def locating_errors(self) -> Iterator[None]:
@@ -48,7 +48,7 @@ class Requested:
 
 
 def requested(data_dir: str | None, path: str | None, flags: Mapping[str, Any], say: Say) -> Requested:
-    """Merge the flags with the configuration file. path: that of --config. Raises Refusal."""
+    """Merge the flags with the configuration file. `path` is the value of --config. Raises Refusal."""
     directory = resolved(data_dir)
     given = {name: value for name, value in flags.items() if is_given(value)}
     saved = remembered(directory)

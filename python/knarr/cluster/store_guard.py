@@ -14,7 +14,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 
 REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"
-RESCUED = "rescued"  # an empty file in the store's directory: its snapshot was written from memory, and lacks nothing
+RESCUED = "rescued"  # This empty file marks a store whose snapshot was written from memory, and is complete.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -40,8 +40,8 @@ class StoreFiles:
         return cls(tuple(numbers(r"log-([0-9a-f]{8})\.seg")), max(snapshots, default=None))
 
     def can_follow(self, earlier: StoreFiles) -> bool:
-        """Whether the store itself can have made these of the earlier ones. It replaces a snapshot only by a later
-        one, and removes only its oldest segments, once it has a snapshot."""
+        """Whether normal operation can turn the `earlier` files into these. The store replaces a snapshot only by a
+        later one, and removes only its oldest segments, once it has a snapshot."""
         if earlier.snapshot is not None and (self.snapshot is None or self.snapshot < earlier.snapshot):
             return False
         if not earlier.segments:
@@ -81,7 +81,7 @@ def has_log(config: Config) -> bool:
 
 
 def local_problem(config: Config) -> Refusal | None:
-    """Why this master must not start, by its own files. The store itself finds damage when it is opened."""
+    """Why this master's own files forbid a start. The store finds damage itself when it is opened."""
     if not config.master:
         return None
     record, paths = group_record.read(config), config.paths

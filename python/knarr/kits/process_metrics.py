@@ -17,7 +17,7 @@ ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def version(level: str) -> dict[str, str]:
-    """The content of /version. level: of Kubernetes, such as 1.34.2."""
+    """The content of /version. `level` is the Kubernetes version, such as 1.34.2."""
     major, minor, _ = level.split(".")
     return {
         "major": major,
@@ -33,13 +33,13 @@ def version(level: str) -> dict[str, str]:
 
 
 def build_info(fields: Mapping[str, str]) -> Family:
-    """fields: of /version."""
+    """The fields of /version as a metric."""
     labels = {"".join(f"_{c.lower()}" if c.isupper() else c for c in name): value for name, value in fields.items()}
     return gauge("kubernetes_build_info", "The version, as labels.", 1, **labels)
 
 
 def certificate_expiry(directory: Path) -> dict[str, int]:
-    """Seconds since 1970, by the name of each `.crt` file. A file that is damaged or cannot be read has 0."""
+    """The expiry of each `.crt` file, in seconds since 1970; 0 if it is damaged or unreadable."""
     found = {}
     for path in sorted(directory.glob("*.crt")):
         try:

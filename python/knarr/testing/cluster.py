@@ -53,7 +53,7 @@ _UNTAINT_SECONDS_MAX: Final = 60
 # The interval between two checks for writes, how many checks in a row must find none, and the total time limit in
 # seconds.
 _LOOK, _QUIET_LOOKS, _SETTLE_MAX = 0.002, 3, 1.0
-_SOON: Final = 0.2  # seconds: a status is delayed by half of this
+_SOON: Final = 0.2  # Controllers delay a status write by half of this.
 _NAMES: Final = ("localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", _HOST, "10.96.0.1")
 _LEAVES: Final = (
     Leaf("apiserver", "kube-apiserver", names=_NAMES),
@@ -64,8 +64,8 @@ _running_in: list[int] = []  # the process of each running Cluster
 
 
 class Cluster:
-    """folder: where the data is stored, so that a later Cluster finds it again; None: in memory. controllers: names, or
-    None for all. Use it in a `with` block, or call start() and stop()."""
+    """A control plane in this process. Use it in a `with` block, or call start() and stop(). With `folder`, the data is
+    kept there for a later Cluster. `controllers` names those to run; the default is all."""
 
     def __init__(
         self, folder: str | os.PathLike[str] | None = None, *, controllers: tuple[str | Controller, ...] | None = None
@@ -78,7 +78,7 @@ class Cluster:
         self._stop = asyncio.Event()
         self._nodes: HollowNodes | None = None
         self._clients: list[SyncClient] = []
-        self._endings = contextlib.ExitStack()
+        self._cleanup = contextlib.ExitStack()
         self.kubeconfig = Path()
 
     def __enter__(self) -> Cluster:
@@ -93,10 +93,10 @@ class Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
         if set(_running_in) - {os.getpid()}:  # its threads may have held locks, such as that of an import
             raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
-        with contextlib.ExitStack() as endings:
+        with contextlib.ExitStack() as cleanup:
             _running_in.append(os.getpid())
-            endings.callback(_running_in.remove, os.getpid())
-            folder = self._folder or endings.enter_context(in_memory())
+            cleanup.callback(_running_in.remove, os.getpid())
+            folder = self._folder or cleanup.enter_context(in_memory())
             config = self._prepare(folder)
             options = Options(
                 str(config.paths.store),
@@ -108,15 +108,15 @@ class Cluster:
                 controllers_in_process=self._controllers != (),
             )
             self._server = server = ApiServer.open(options)
-            endings.callback(server.stop)
+            cleanup.callback(server.stop)
             server.start(options)
             ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig
             config = Config(str(folder), "none", _HOST, server.port)
             kubeconfig.write(config, self.kubeconfig, f"server: {config.server_url}")
             self._begin(config)
-            endings.callback(self._end)
-            self._endings = endings.pop_all()
+            cleanup.callback(self._end)
+            self._cleanup = cleanup.pop_all()
         return self
 
     def stop(self) -> None:
@@ -124,7 +124,7 @@ class Cluster:
         for client in self._clients:
             client.close()
         self._clients.clear()
-        self._endings.close()
+        self._cleanup.close()
 
     @property
     def client(self) -> SyncClient:
@@ -159,8 +159,8 @@ class Cluster:
         loop, stop = self._running()[1], asyncio.Event()
         config = RunConfig(kubeconfig=self.kubeconfig, controllers=controllers, own_accounts=False)
         operator = asyncio.run_coroutine_threadsafe(serve(config, stop), loop)
-        self._endings.callback(operator.result)
-        self._endings.callback(loop.call_soon_threadsafe, stop.set)
+        self._cleanup.callback(operator.result)
+        self._cleanup.callback(loop.call_soon_threadsafe, stop.set)
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Skip a period of time within a moment: Events expire, back-offs and deadlines end, nodes stay Ready.
@@ -181,7 +181,7 @@ class Cluster:
             clock.advance(step)
             if self._nodes is not None:
                 self.run(self._nodes.advance(step))
-            loop.call_soon_threadsafe(lambda: None)  # it sleeps until a time that has already passed
+            loop.call_soon_threadsafe(lambda: None)  # Wake the loop, whose timers are now overdue.
             self._settle(server)
 
     def _settle(self, server: ApiServer) -> None:
@@ -251,7 +251,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 async def _until_next_timer() -> float:
-    """Seconds; infinite if there is no timer."""
+    """The seconds until the loop's next timer; infinite if there is none."""
     loop = asyncio.get_running_loop()
     timers: list[asyncio.TimerHandle] = getattr(loop, "_scheduled", [])
     return min((timer.when() for timer in timers if not timer.cancelled()), default=float("inf")) - loop.time()

@@ -24,7 +24,7 @@ from knarr.kits.prometheus import Counter, Family, Sample
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """What APIServices add to discovery and OpenAPI. remote: None while a server is unavailable."""
+    """The additions of APIServices to discovery and OpenAPI. An unavailable server is None in `remote`."""
 
     generation: int = 0
     priorities: Mapping[GroupVersion, Priority] = field(default_factory=dict)
@@ -57,7 +57,7 @@ class Aggregator:
         self._outages = Counter("aggregator_unavailable_apiservice_total", words, "name", "reason")
 
     def load_certificate(self, pki: Path) -> None:
-        """Show the front proxy's certificate to aggregated servers, if there is one. Raises OSError, ValueError."""
+        """Load the front proxy's client certificate, if there is one. Raises OSError, ValueError."""
         if (pki / "front-proxy-client.crt").exists():
             self._core.set_certificate(*((pki / f"front-proxy-client.{end}").read_bytes() for end in ("crt", "key")))
 
@@ -76,9 +76,8 @@ class Aggregator:
             monitor.join()
 
     def look(self, term: int) -> None:
-        """Read the APIServices that have changed. It never waits for another server. term: 0 unless this master
-        leads."""
-        if (RESOURCE[0], "APIService") not in self._registry.plurals:  # a server that was assembled without the kind
+        """Read the changed APIServices, without waiting for their servers. `term` is 0 unless this master leads."""
+        if (RESOURCE[0], "APIService") not in self._registry.plurals:  # The server was assembled without this kind.
             return
         found = {}
         for name, revision in self._registry.machinery.revisions(*RESOURCE):
@@ -108,7 +107,7 @@ class Aggregator:
 
     def _read(self, name: str) -> Object | None:
         try:
-            # Any state will do, so this needs no leader.
+            # Any revision will do, so this needs no leader.
             return self._registry.local.request("get", *RESOURCE, name=name, query={"resourceVersion": "0"})
         except NotFound:
             return None

@@ -54,7 +54,7 @@ def with_availability(api_service: Object, availability: Availability) -> Object
 
 
 def service_problem(reference: Object, service: Object | None, slices: Sequence[Object]) -> Availability | None:
-    """Why the Service of an APIService leads nowhere. reference: its `spec.service`."""
+    """Why an APIService's Service has no usable endpoint. `reference` is its `spec.service`."""
     named = f'service/{reference["name"]} in "{reference["namespace"]}"'
     if service is None:
         return Availability(False, "ServiceNotFound", f"{named} is not present")

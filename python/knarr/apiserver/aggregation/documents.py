@@ -24,7 +24,7 @@ log = logging.getLogger("knarr.apiserver")
 Fetch = Callable[[str, str], tuple[int, str, bytes]]  # (path, accept) -> (code, content type, body)
 
 _AGGREGATED: Final = ",".join(discovery.AGGREGATED.format(version=version) for version in ("v2", "v2beta1"))
-# What reading a document of an unexpected shape raises.
+# Reading a document of an unexpected shape raises one of these.
 _MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionError)
 
 
@@ -34,7 +34,7 @@ class UnusableError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Published:
-    """resources: in the form of aggregated discovery."""
+    """The documents of an aggregated server. `resources` has the format of aggregated discovery."""
 
     resources: list[Object]
     openapi: OpenApi
@@ -159,5 +159,5 @@ def swagger_part(document: Object, prefix: str) -> bytes:
 
     paths = {path: resolved(item) for path, item in document["paths"].items() if f"{path}/".startswith(prefix)}
     part = {"paths": paths, "definitions": definitions}
-    gnostic.encode(part)  # raises for what has no protobuf form
+    gnostic.encode(part)  # This raises if the part has no protobuf form.
     return json.dumps(part, separators=(",", ":"), allow_nan=False).encode()

@@ -28,15 +28,15 @@ from knarr.kits.objects import Object
 
 log = logging.getLogger("knarr.apiserver")
 
-_PERIOD: Final = 1.0  # seconds between two reads of the Service and its endpoints
-_RECHECK: Final = 30.0  # seconds between two checks of a server that works, as in Kubernetes
-_RETRY_MAX: Final = 8.0  # the same for one that fails; the interval doubles up to this
+_PERIOD: Final = 1.0  # How often the Service and its endpoints are read.
+_RECHECK: Final = 30.0  # How often a working server is checked, as in Kubernetes.
+_RETRY_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
 _ATTEMPTS: Final = 5  # each goes to the next endpoint, and one success is enough
 _ANY_STATE: Final = {"resourceVersion": "0"}  # such a read needs no leader
 
 
 class Monitor(threading.Thread):
-    """published: the server's documents; None if it cannot be reached. on_change is called when they have changed."""
+    """Keeps the server's documents in `published`, which is None while the server is unreachable."""
 
     def __init__(
         self, registry: Registry, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
@@ -76,11 +76,11 @@ class Monitor(threading.Thread):
     def _look(self, api_service: Object) -> None:
         reference = api_service["spec"]["service"]
         service, slices = self._read_service(reference)
-        # The UID differs if the APIService was deleted and created again since the last look.
+        # The UID differs if the APIService was recreated since the last check.
         inputs = api_service["metadata"]["uid"], api_service["spec"], service, slices
         if inputs != self._checked or time.monotonic() >= self._due:
             self._availability = service_problem(reference, service, slices) or self._probe(api_service)
-            # Before the status, so that a client that waits for it finds the API in discovery.
+            # Download before writing the status, so that a client that waits for it finds the API in discovery.
             self.published = self._download(api_service) if self._availability.available else None
             self._on_change()
             works = self.published is not None
@@ -99,7 +99,7 @@ class Monitor(threading.Thread):
         return service, request("list", "discovery.k8s.io", "v1", "endpointslices", namespace, query=query)["items"]
 
     def _probe(self, api_service: Object) -> Availability:
-        """As in Kubernetes, the probe accepts any certificate: it sends nothing of a user."""
+        """As in Kubernetes, the probe accepts any certificate, because it sends no user data."""
         reference, path = api_service["spec"]["service"], "/apis/{}/{}".format(*group_version(api_service))
         url = f"https://{reference['name']}.{reference['namespace']}.svc:{reference['port']}{path}"
         for _ in range(_ATTEMPTS):

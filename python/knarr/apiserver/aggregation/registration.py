@@ -24,7 +24,7 @@ log = logging.getLogger("knarr.apiserver")
 MANAGED: Final = "kube-aggregator.kubernetes.io/automanaged"
 # metrics-server's manifests and chart create the APIService of metrics.k8s.io, so its name must be free.
 _UNREGISTERED: Final = ("apiregistration.k8s.io", "metrics.k8s.io")
-_RETRY: Final = 10.0  # seconds after a rejected write
+_RETRY: Final = 10.0  # The delay after a rejected write.
 
 Write = tuple[str, Object, str]  # verb, object, subresource
 
@@ -48,7 +48,7 @@ def local_api_services(kinds: Iterable[Object]) -> dict[str, Object]:
 
 
 def writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
-    """starting: this master has just become the leader."""
+    """The writes that turn `existing` into `desired`. `starting` means that this master has just become leader."""
 
     def is_managed(api_service: Object) -> bool:
         mode = (api_service["metadata"].get("labels") or {}).get(MANAGED)

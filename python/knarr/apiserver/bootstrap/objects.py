@@ -40,8 +40,7 @@ def _ensure_at(local: Local, service_address: str, dns_address: str, masters: li
 
 @earlier_form(_ensure_at)
 def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None:
-    """Make what is missing. services: where Services get their addresses, the first of which is that of
-    default/kubernetes; port: where masters serve the API."""
+    """Create the missing objects. `services` is the Service range, and `port` is the masters' API port."""
     _ensure_defaults(local)
     create_missing(local, service_range(services))
     create_missing(local, kubernetes_service(str(services[1]), port))
@@ -49,7 +48,7 @@ def ensure(local: Local, services: IPv4Network | IPv6Network, port: int) -> None
 
 
 def _ensure_defaults(local: Local) -> None:
-    """The objects that depend on no address."""
+    """Create the objects that depend on no address."""
     for name in NAMESPACES:
         create_missing(local, {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
     for wanted in [*priority_classes(), *flow.objects()]:
@@ -60,7 +59,7 @@ def _ensure_defaults(local: Local) -> None:
 
 
 def priority_classes() -> list[Object]:
-    """The classes of what a cluster cannot do without."""
+    """The PriorityClasses of system-critical pods."""
     descriptions = {
         "system-node-critical": "Used for system critical pods that must not be moved from their current node.",
         "system-cluster-critical": (
@@ -80,8 +79,7 @@ def priority_classes() -> list[Object]:
 
 
 def storage_class() -> Object:
-    """Folders of the nodes, for claims that name no class. It is made where there is no class: whoever wants none as
-    default takes the annotation off."""
+    """The default class, whose volumes are directories on nodes. It is created only if no class exists."""
     return {
         "apiVersion": "storage.k8s.io/v1",
         "kind": "StorageClass",
@@ -121,7 +119,7 @@ def mend(found: Object, wanted: Object) -> Object | None:
     lacking = [each for each in wanted.get(field, []) if each not in (found.get(field) or [])]
     if not lacking:
         return None
-    # an item of a list does not say what it is
+    # Items of a list have no apiVersion and kind.
     named = {key: wanted[key] for key in ("apiVersion", "kind")}
     return found | named | {field: [*(found.get(field) or []), *lacking]}
 
@@ -145,7 +143,7 @@ def service_range(services: IPv4Network | IPv6Network) -> Object:
 
 
 def kubernetes_service(address: str, port: int) -> Object:
-    """Service default/kubernetes. It selects nothing: its endpoints are `publish`ed."""
+    """Service default/kubernetes. It has no selector, because `publish` writes its endpoints."""
     return {
         "apiVersion": "v1",
         "kind": "Service",
@@ -163,8 +161,8 @@ def kubernetes_service(address: str, port: int) -> Object:
 
 
 def publish(local: Local, masters: list[str], port: int, members: Iterable[str] = ()) -> None:
-    """Let Service default/kubernetes lead to these addresses, as Endpoints and as EndpointSlice. members: ADDRESS:PORT
-    of all masters, also those that are down, so that hosts can forget the removed ones."""
+    """Write the Endpoints and the EndpointSlice of Service default/kubernetes. `members` lists the ADDRESS:PORT of all
+    masters, even those that are down, so that hosts can forget removed ones."""
     if not masters or any(ip_address(each).is_loopback for each in masters):
         return  # no pod could reach it there, and Kubernetes refuses such endpoints
     ports = [{"name": "https", "port": port, "protocol": "TCP"}]
@@ -203,8 +201,8 @@ def publish(local: Local, masters: list[str], port: int, members: Iterable[str] 
 def publish_client_ca(
     local: Local, authority: str, front_proxy_authority: str = "", prune: Callable[[str], str] = str
 ) -> None:
-    """Tell servers that are built on k8s.io/apiserver whose client certificates to accept, and whose headers about the
-    user. What others have added to the ConfigMap stays. prune: takes retired CAs out of a bundle."""
+    """Publish the CAs and request headers that aggregated API servers must trust. Entries that others have added to the
+    ConfigMap stay. `prune` removes retired CAs from a bundle."""
     metadata = {"name": "extension-apiserver-authentication", "namespace": "kube-system"}
     desired = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata}
     data = dict((local.get(desired) or {}).get("data") or {})
@@ -220,7 +218,7 @@ def publish_client_ca(
 
 
 def _json_list(text: str) -> list[Any]:
-    """Empty for anything else, which no server could read either."""
+    """Parse a JSON list. Invalid text gives an empty one."""
     try:
         value = json.loads(text)
     except ValueError:
@@ -255,7 +253,7 @@ def create_missing(local: Local, wanted: Object) -> None:
 
 
 def put(local: Local, wanted: Object, fields: Iterable[str]) -> None:
-    """Create `wanted`, or bring these fields of what is there to what they should be."""
+    """An existing object is updated only in `fields`."""
     found = local.get(wanted)
     if found is None:
         local.create(wanted)

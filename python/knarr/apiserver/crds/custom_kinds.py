@@ -143,7 +143,7 @@ def deprecation(spec: Object, version: Object) -> str:
 
 
 class Summary(NamedTuple):
-    """What the names of other definitions depend on."""
+    """The names that a definition holds, which others in its group cannot use."""
 
     name: str
     group: str
@@ -171,8 +171,7 @@ def is_true(definition: Mapping[str, Any], kind: str) -> bool:
 def with_condition(
     conditions: Iterable[Object], kind: str, state: bool, why: tuple[str, str], now: str
 ) -> list[Object]:
-    """The conditions with one set. why: reason and message. The time is that of its last change from true to false or
-    back."""
+    """Set one condition. `why` is its reason and message. The transition time changes only with its status."""
     new = {"type": kind, "status": str(state), "lastTransitionTime": now, "reason": why[0], "message": why[1]}
     out = [dict(each) for each in conditions]
     for at, each in enumerate(out):
@@ -219,8 +218,7 @@ def accepted(definition: Mapping[str, Any], others: Iterable[Summary]) -> tuple[
 
 
 def established(definition: Mapping[str, Any], others: Iterable[Summary], now: str) -> Object | None:
-    """The status of a definition whose names are free, or why it is not served. None: it is as it should be. A
-    definition that was served once remains so."""
+    """The status that a definition should have; None if it has that already. Once established, it stays so."""
     old = definition.get("status") or {}
     names, conflict = accepted(definition, others)
     conditions = old.get("conditions") or []

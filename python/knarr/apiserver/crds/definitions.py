@@ -2,7 +2,7 @@
 
 Every master follows the definitions in its store, and serves a kind as soon as it is established. The leader decides
 that: it serves the kind first, and then says so in the definition's status. It also deletes the objects of a deleted
-definition. Which kinds a definition declares, and which names are free, is in `custom.py`. The same thread
+definition. Which kinds a definition declares, and which names are free, is in `custom_kinds.py`. The same thread
 tells the aggregator to read changed APIServices.
 """
 
@@ -29,23 +29,22 @@ log = logging.getLogger("knarr.apiserver")
 FINALIZER: Final = "customresourcecleanup.apiextensions.k8s.io"
 _MERGE: Final = "application/merge-patch+json"
 _MANAGER: Final = {"fieldManager": "kube-apiserver"}
-_PERIOD: Final = 1.0  # seconds between two looks at who leads, and at what is left of deleted kinds
+_PERIOD: Final = 1.0  # How often leadership and terminating kinds are checked.
 # What remains possible while a kind's definition is being deleted.
 _LEAVING: Final = ("delete", "deletecollection", "get", "list", "watch")
 
 
 @dataclass(frozen=True, slots=True)
 class _Known:
-    """A definition as it was last read. open: the leader has something to do for it. form: what is served of it, to see
-    whether that has changed. served: its versions."""
+    """A definition as it was last read."""
 
     revision: int
     summary: Summary
-    open: bool
+    pending: bool  # The leader has work to do for it.
     deleting: bool = False
-    form: tuple[str, ...] = ()
+    fingerprint: tuple[str, ...] = ()  # Changes whenever the served kinds would change.
     plural: str = ""
-    served: frozenset[str] = frozenset()
+    served: frozenset[str] = frozenset()  # The names of the served versions.
 
 
 class Definitions:
@@ -70,8 +69,8 @@ class Definitions:
             self._thread.join()
 
     def reconcile(self) -> None:
-        """Serve what has been defined by now and, as the leader, do what is pending. A definition that fails is logged,
-        and tried again by the next call."""
+        """Serve the current definitions and, as the leader, update their status. A definition that fails is logged, and
+        retried by the next call."""
         self._seen = self._registry.gateway.defined(self._seen, 0)
         term = self._registry.gateway.leads(0, 0)
         found = dict(self._registry.machinery.revisions(GROUP, "v1", PLURAL))
@@ -79,7 +78,7 @@ class Definitions:
             self._remove(self._known.pop(name), frozenset())
         # Names that a removed definition has freed may be wanted by others.
         fresh = [name for name, at in found.items() if name not in self._known or self._known[name].revision != at]
-        again = [name for name, known in self._known.items() if known.open and term and name not in fresh]
+        again = [name for name, known in self._known.items() if known.pending and term and name not in fresh]
         for name in [*fresh, *again]:
             try:
                 self._update(name, term)
@@ -101,7 +100,7 @@ class Definitions:
     def _update(self, name: str, term: int) -> None:
         local = fence(self._registry.local, term)
         try:
-            # Any state will do, so this needs no leader.
+            # Any revision will do, so this needs no leader.
             definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
             now = format_time(datetime.now(UTC))
             others = [known.summary for known in self._known.values()]
@@ -109,16 +108,16 @@ class Definitions:
             deleting = "deletionTimestamp" in definition["metadata"]
             if term and status and not deleting:
                 wanted = definition | {"status": definition["status"] | status}
-                self._serve(name, wanted, open_=True)  # until it says so
+                self._serve(name, wanted, pending=True)  # It stays pending until the status is written.
                 old = {key: None for key in definition["status"]["acceptedNames"]}
                 body = {"status": status | {"acceptedNames": old | status["acceptedNames"]}}
                 self._patch(local, wanted, body, "status")
             else:
-                self._serve(name, definition, open_=status is not None or deleting)
+                self._serve(name, definition, pending=status is not None or deleting)
                 if term and deleting:
                     self._empty(local, definition, now)
         except StatusError as error:
-            if error.code not in (404, 409):  # it has changed meanwhile, so it is looked at again
+            if error.code not in (404, 409):  # It has changed meanwhile, so it will be read again.
                 raise
 
     @staticmethod
@@ -129,18 +128,18 @@ class Definitions:
             "patch", GROUP, "v1", PLURAL, "", metadata["name"], subresource, _MANAGER, body, content_type=_MERGE
         )
 
-    def _serve(self, name: str, definition: Object, open_: bool = False) -> None:
+    def _serve(self, name: str, definition: Object, pending: bool = False) -> None:
         """Serve an established definition as it is now. A definition whose served part is unchanged costs nothing."""
         metadata, accepted = definition["metadata"], definition["status"]["acceptedNames"]
         known = self._known.get(name)
         established = custom_kinds.is_true(definition, "Established")
-        form = (
+        fingerprint = (
             (metadata["uid"], str(metadata["generation"]), json.dumps(accepted, sort_keys=True)) if established else ()
         )
         deleting = "deletionTimestamp" in metadata
-        new = _Known(int(metadata["resourceVersion"]), custom_kinds.summary(definition), open_, deleting, form)
+        new = _Known(int(metadata["resourceVersion"]), custom_kinds.summary(definition), pending, deleting, fingerprint)
         plural = accepted.get("plural", "")
-        if known is not None and known.form == form:
+        if known is not None and known.fingerprint == fingerprint:
             new = replace(new, plural=known.plural, served=known.served)
         elif established:
             kinds = custom_kinds.kinds(definition)
@@ -157,7 +156,7 @@ class Definitions:
                 new = replace(new, plural=plural, served=served)
         elif known is not None:
             self._remove(known, frozenset())
-        if deleting and new.served and (known is None or not known.deleting or known.form != form):
+        if deleting and new.served and (known is None or not known.deleting or known.fingerprint != fingerprint):
             self._registry.restrict_kind(new.summary.group, plural, _LEAVING)
         self._known[name] = new
 
@@ -178,7 +177,7 @@ class Definitions:
         status = definition["status"]
         why = "NeverEstablished", "resource was never established"
         if known.served:
-            # Only in the stored version does nobody have to convert them.
+            # The storage version needs no conversion.
             stored = next(each["name"] for each in definition["spec"]["versions"] if each["storage"])
             version = stored if stored in known.served else min(known.served)
             where = known.summary.group, version, known.plural

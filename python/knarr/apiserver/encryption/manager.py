@@ -30,14 +30,14 @@ log = logging.getLogger("knarr.apiserver")
 
 LEVEL: Final = 5  # the feature level that allows encrypted values
 _BATCH: Final = 64  # Secrets that are rewritten at once
-_BUSY_SECONDS: Final = 1.0  # between two checks during a change; new records end the wait early
+_BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records end the wait early.
 _IDLE_SECONDS: Final = 10.0
-_GRACE_SECONDS: Final = 1.0  # before a compaction, for requests and watches that are just before its revision
+_GRACE_SECONDS: Final = 1.0  # The delay before a compaction, which lets requests and watches pass its revision.
 _LEVEL_SECONDS_MAX: Final = 30.0
 _MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
-# All masters have these files, so they can carry the first key.
+# All masters have these files, so the first key is wrapped with keys derived from them.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
-# What in a data directory may hold a copy of the store: what killed commands leave, and what users may want to keep.
+# These paths may hold a copy of the store: leftovers of killed commands, and files that users may want to keep.
 _BACKUP_SCRATCH: Final = "run/snapshots"  # whoever makes a backup holds its lock
 _TEMPORARY_COPIES: Final = ("run/snapshot-*", f"{_BACKUP_SCRATCH}/*", "run/copied*", "run/restored*")
 _KEPT_COPIES: Final = ("store.old", "replaced/*/store", "backups/*.tar", "backups/.*.tar.part")
@@ -175,7 +175,7 @@ class EncryptionManager:
         }
 
     def keys_for_new_master(self) -> str:
-        """The content of its key file; "" if encryption is not enabled."""
+        """The content of a joining master's key file; "" if encryption is not enabled."""
         state = self._current_state()
         return render([self._key(state.key), *self._file.load()]).decode() if state.key else ""
 
@@ -205,13 +205,13 @@ class EncryptionManager:
         return Key(secret)
 
     def _first_key(self) -> Key:
-        """The administrator may have provided it."""
+        """Use the key that the administrator has provided, or create one."""
         key = next(iter(self._file.load()), None) or self._new_key()
         self._core.add_key(key.secret)
         return key
 
     def _new_key(self) -> Key:
-        """It is on disk before anything depends on it."""
+        """Create a key, and save it before anything depends on it."""
         key = Key(os.urandom(KEY_BYTES))
         with self._file_lock:
             self._file.add([key])
@@ -252,7 +252,7 @@ class EncryptionManager:
             self._core.wait(_BUSY_SECONDS if busy else _IDLE_SECONDS)
 
     def _step(self) -> tuple[bool, str]:
-        """Do what is due. Returns whether more is to come, and what has failed."""
+        """Take this master's next step. Returns whether work remains, and an error message or ""."""
         for secret in self._shared_keys():  # they can be replaced while the server runs
             self._core.add_key(secret)
         if not self._state().key:

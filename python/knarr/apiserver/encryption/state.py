@@ -24,35 +24,31 @@ from knarr import _core
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """purge: False while the cluster has the key that it was created with. was_plain: whether it ever stored plain
-    Secrets. down: the masters that the change waits for, and that do not respond."""
+    """The progress of the latest key change."""
 
-    purge: bool = True
-    was_plain: bool = False
+    purge: bool = True  # False while the cluster has the key that it was created with.
+    was_plain: bool = False  # Whether the cluster ever stored plain Secrets.
     finished: bool = False
-    down: list[str] = field(default_factory=list)
+    down: list[str] = field(default_factory=list)  # The change waits for these unresponsive masters.
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """member: distinguishes masters that had the same name. key: the one in its key file. purged: the keyring that it
-    has purged for. clean_since: the time of its first purge of plain Secrets. plain_copies: its files from before."""
+    """One master's progress."""
 
-    member: int = 0
-    key: str = ""
-    purged: str = ""
+    member: int = 0  # Distinguishes masters that had the same name.
+    key: str = ""  # The current key in its key file.
+    purged: str = ""  # The keyring for which it has purged old values.
     problem: str = ""
-    clean_since: float = 0.0
-    plain_copies: list[str] = field(default_factory=list)
+    clean_since: float = 0.0  # The time of its first purge of plain Secrets.
+    plain_copies: list[str] = field(default_factory=list)  # Its copies of the store from before that time.
 
 
 @dataclass(frozen=True, slots=True)
 class Master:
-    """responds: only the leader knows this of the others."""
-
     name: str
     member: int
-    responds: bool
+    responds: bool  # Only the leader knows this about other masters.
 
 
 Record = TypeVar("Record", Change, Report)
@@ -99,7 +95,7 @@ class State:
         return decode(Report, self._value(f"masters/{name}", b"{}"))
 
     def report(self, master: Master) -> Report:
-        """What this very master has reported."""
+        """A master's last report, unless that came from an earlier member with the same name."""
         last = self.last_report(master.name)
         return last if last.member == master.member else Report(master.member, clean_since=last.clean_since)
 

@@ -37,7 +37,7 @@ def list_name(kind: Mapping[str, Any]) -> str:
 
 @cache
 def _descriptions() -> Object:
-    """Of the fields that every object has."""
+    """The descriptions of the fields that every object has."""
     docs = table("descriptions")
     fields = {
         field: docs[f"{META}PartialObjectMetadata"]["f"][field]["d"] for field in ("apiVersion", "kind", "metadata")
@@ -97,7 +97,7 @@ def _hidden(selectable: Mapping[str, Any]) -> bool:
 
 
 def _converted(version: int, schema: Object) -> Object:
-    """A schema with the parts below it, as they are published."""
+    """Convert a schema and its subschemas to the published form."""
     out = {key: value for key, value in schema.items() if key not in _LEFT_OUT}
     if schema.get("x-kubernetes-int-or-string") and version == 3:
         first = (schema.get("allOf") or [{}])[0]

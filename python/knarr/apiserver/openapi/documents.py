@@ -106,11 +106,11 @@ ZERO: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64": 0, "do
 
 @dataclass(frozen=True, slots=True)
 class OpenApi:
-    """The documents of one group version. v3_url: contains the hash of v3. v2: paths and definitions, in JSON."""
+    """The documents of one aggregated group version."""
 
-    v3_url: str = ""
+    v3_url: str = ""  # It contains the hash of v3.
     v3: bytes | None = None
-    v2: bytes | None = None
+    v2: bytes | None = None  # The paths and definitions, in JSON.
 
 
 class Schemas:
@@ -253,8 +253,8 @@ def roots(kinds: Iterable[Kind]) -> Iterator[str]:
 
 
 class BuiltIn:
-    """The documents of the kinds that come with the server, built at their first request. v3: by path. v2: the paths
-    and the definitions, without their braces, so that those of custom kinds can follow."""
+    """The documents of the built-in kinds, built at their first request. `v2` holds the paths and the definitions
+    without their braces, so that those of custom kinds can be appended."""
 
     def __init__(self, kinds: Sequence[Kind], info: Object) -> None:
         self.kinds = kinds
@@ -299,14 +299,14 @@ class BuiltIn:
 
 
 class OfCustom:
-    """The same for the custom kinds of one group version. schema_of: reads the schema of a kind."""
+    """The documents of one group version's custom kinds. `schema_of` reads a kind's schema."""
 
     def __init__(self, kinds: Sequence[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self.kinds = kinds
         self._schema_of = schema_of
 
     def make(self, version: int) -> Object:
-        """Paths and schemas."""
+        """Build the paths and schemas."""
         made: dict[str, Object] = {}
         for kind in self.kinds:
             made |= custom_schemas.schemas(version, kind, self._schema_of(kind))
@@ -338,8 +338,8 @@ def _same(kinds: Sequence[Kind], others: Sequence[Kind]) -> bool:
 
 
 class Documents:
-    """All OpenAPI documents for one set of kinds. Each part is built at its first request. before: the documents of an
-    earlier set, whose unchanged parts are used again. remote: those of aggregated APIs."""
+    """All OpenAPI documents for one set of kinds. Each part is built at its first request, or reused from `before` if
+    it is unchanged. `remote` has the documents of aggregated APIs."""
 
     def __init__(
         self,
@@ -411,8 +411,7 @@ class Documents:
 
     @cached_property
     def _remote_v2(self) -> Object:
-        """The paths and definitions of aggregated APIs. Of definitions with the same name, such as ObjectMeta, ours
-        stays, or else the first."""
+        """The paths and definitions of aggregated APIs. If names collide, the local or else the first one wins."""
         merged: Object = {"paths": {}, "definitions": {}}
         parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
         local: list[BuiltIn | OfCustom] = [self.built_in, *self.custom.values()] if parts else []

@@ -125,9 +125,7 @@ class Writer:
         query: Iterable[str] = (),
         body: str = "",
     ) -> Object:
-        """action: Kubernetes' word (`get`, `list`, `post` ...). codes: HTTP code to description. body: a type, empty
-        for none.
-        """
+        """Build one operation. `action` is `get`, `list`, `post` and so on. `answer` and `body` are type names."""
         media = self.media
         if action == "list" and media is MEDIA:
             media += STREAMS
@@ -156,7 +154,7 @@ class Writer:
 
 
 def paths(version: int, kinds: Iterable[Kind], known: Mapping[str, Any]) -> Object:
-    """Paths to their items, sorted. known: the types that have a schema, by name."""
+    """The sorted `paths` object. `known` has the names of the types with a schema."""
     writers = {custom: Writer(version, known, custom) for custom in (False, True)}
     out: Object = {}
     for kind in kinds:

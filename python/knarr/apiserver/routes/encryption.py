@@ -51,7 +51,7 @@ def rotate(server: RouteContext, request: Request) -> Response:
 
 
 def keys_for_new_master(server: RouteContext) -> Object:
-    """What the response to a joining master says about encryption."""
+    """The encryption fields of the response to a joining master."""
     with manager(server) as encryption:
         return {"encryptionKeys": encryption.keys_for_new_master()}
 

@@ -41,69 +41,71 @@ NODE_PREFIX = "system:node:"
 ADDRESS = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
 MASTERS = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
-ROTATION = "rotation.state"  # in pki, once a key has been replaced
+ROTATION = "rotation.state"  # It exists in `pki` once a key has been replaced.
 RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
 KUBELET_PORT = 10250
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
-LEASE_SECONDS = 40  # as nodes say of their own: after it a name may be another's
+LEASE_SECONDS = 40  # The duration of a node's Lease. After it, another host may take the name.
 
 
 def join(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/join"""
-    asked = request.object("knarr.dev/v1", "Join")
-    if asked.get("settingsOnly"):
+    body = request.object("knarr.dev/v1", "Join")
+    if body.get("settingsOnly"):
         for_masters = {"security": dict(server.security)} if MASTERS in request.user.groups else {}
         return answer(request, {"settings": dict(server.settings), **for_masters})
-    name, address = text(asked, "name"), host_address(server, text(asked, "address"))
+    name, address = text(body, "name"), host_address(server, text(body, "address"))
     check_name(server, name, address)
-    member = asked.get("member")
+    member = body.get("member")
     if member is not None and MASTERS not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
-    if member is not None and requires_raft_ca(server) and not asked.get("raftCA"):
+    if member is not None and requires_raft_ca(server) and not body.get("raftCA"):
         raise invalid("this host runs an older version of knarr than the masters; upgrade it first")
-    if member is not None and asked.get("security", {}) != server.security_fingerprints:
+    if member is not None and body.get("security", {}) != server.security_fingerprints:
         keys = ", ".join(server.security_fingerprints) or "none"
         raise invalid(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
     refuse_unreachable(address)
-    told: Object = {"settings": dict(server.settings), "masters": masters(server), "group": server.group}
+    response: Object = {"settings": dict(server.settings), "masters": masters(server), "group": server.group}
     if member is None:
-        public_keys = requested_keys(server, name, address, asked)
+        public_keys = requested_keys(server, name, address, body)
         claim(server, name, address, may_replace=False)
         joined = hosts.admit(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
-        told["certificates"] = signed(server, name, address, public_keys, joined)
-        told["authorities"] = (pki_dir(server) / "ca.crt").read_text()
-        return answer(request, told)
+        response["certificates"] = signed(server, name, address, public_keys, joined)
+        response["authorities"] = (pki_dir(server) / "ca.crt").read_text()
+        return answer(request, response)
     refuse_taken(server, name, address)
-    replaced = membership.replaced_by(server, name) if asked.get("replaces") else None
+    replaced = membership.replaced_by(server, name) if body.get("replaces") else None
     # with the CA's key, a master can be any node anyway
     claim(server, name, address, may_replace=True, may_move=replaced is not None)
     if is_on_etcd(server):
-        told["keys"] = admit_master(server, name, asked)
-        told["store"] = server.shares
-        return answer(request, told | keys_for_new_master(server))
+        response["keys"] = admit_master(server, name, body)
+        response["store"] = server.shares
+        return answer(request, response | keys_for_new_master(server))
     try:
         if replaced is not None:
             server.store.remove_member(replaced["id"])
-        told["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
+        response["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
     except ValueError as cause:
         raise Conflict(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
-    told["keys"] = admit_master(server, name, asked)
-    told["raftCARequired"] = requires_raft_ca(server)
-    return answer(request, told | keys_for_new_master(server))  # last: from now on, a rotation waits for this master
+    response["keys"] = admit_master(server, name, body)
+    response["raftCARequired"] = requires_raft_ca(server)
+    return answer(
+        request, response | keys_for_new_master(server)
+    )  # Last, because a rotation now waits for this master.
 
 
-def admit_master(server: RouteContext, name: str, asked: Object) -> dict[str, str]:
+def admit_master(server: RouteContext, name: str, body: Object) -> dict[str, str]:
     """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
     folder, files = pki_dir(server), {}
-    if asked.get("raftCA"):  # the certificates of an older version do not say when it joined
+    if body.get("raftCA"):  # the certificates of an older version do not say when it joined
         joined = hosts.admit(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
         files["joined"] = f"{name}:{joined}"
-    # the state last: it is written first, and brings files that are one stage behind up to date
+    # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION) if (folder / file).exists()}
 
 
@@ -114,18 +116,18 @@ def requires_raft_ca(server: RouteContext) -> bool:
 
 def renew(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/certificates"""
-    asked = request.object("knarr.dev/v1", "Renewal")
+    body = request.object("knarr.dev/v1", "Renewal")
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
     name = request.user.name.removeprefix(NODE_PREFIX)
-    address = host_address(server, text(asked, "address"))
+    address = host_address(server, text(body, "address"))
     node = node_of(server, name)
     if node is None:
         raise StatusError.forbidden("", "", "", f"node {name} is not registered")
     if address not in internal_addresses(node):
         raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
     joined = "".join(request.user.extra.get(hosts.JOINED, ())[:1])
-    keys = requested_keys(server, name, address, asked)
+    keys = requested_keys(server, name, address, body)
     certificates = signed(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
     record_address(server, name, address)
     return answer(request, {"certificates": certificates})
@@ -133,8 +135,8 @@ def renew(server: RouteContext, request: Request) -> Response:
 
 def leave(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
-    asked = request.object("knarr.dev/v1", "Departure")
-    name = text(asked, "name")
+    body = request.object("knarr.dev/v1", "Departure")
+    name = text(body, "name")
     if "system:masters" not in request.user.groups and request.user.name != f"{NODE_PREFIX}{name}":
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
     is_master = CONTROL_PLANE in (node_of(server, name) or {}).get("metadata", {}).get("labels", {})
@@ -158,8 +160,8 @@ def is_own(server: RouteContext, member: Object) -> bool:
     return bool(member["id"] == server.store.standing()["member"])
 
 
-def text(asked: Object, field: str) -> str:
-    value = asked.get(field)
+def text(body: Object, field: str) -> str:
+    value = body.get(field)
     if not isinstance(value, str) or not value:
         raise StatusError.bad_request(f"{field} is required")
     return value
@@ -188,7 +190,7 @@ def host_address(server: RouteContext, given: str) -> str:
 
 
 def check_name(server: RouteContext, name: str, address: str) -> None:
-    """The name goes into a serving certificate too, so it must not stand for anything else. Raises StatusError."""
+    """The name goes into a serving certificate, so it must not impersonate anything. Raises StatusError."""
     if len(name) > 253 or not NODE_NAME.fullmatch(name):
         raise invalid(f"{name!r} is not a node name")
     if re.fullmatch(r"\d+(\.\d+){3}", name) and name != address:
@@ -209,13 +211,13 @@ def refuse_unreachable(address: str) -> None:
         raise StatusError.bad_request(f"{address} cannot be reached from this server: {cause}") from None
 
 
-def requested_keys(server: RouteContext, name: str, address: str, asked: Object) -> dict[str, EllipticCurvePublicKey]:
+def requested_keys(server: RouteContext, name: str, address: str, body: Object) -> dict[str, EllipticCurvePublicKey]:
     """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
     StatusError."""
     from knarr.kits.crypto.certificates import requested_key
 
     pki_dir(server)
-    requests = asked.get("requests")
+    requests = body.get("requests")
     files = sorted(leaf.file for leaf in node_leaves(name, address))
     if not isinstance(requests, dict) or sorted(requests) != files:
         raise StatusError.bad_request(f"requests must be {', '.join(files)}")
@@ -247,8 +249,8 @@ def signed(
 
 
 def refuse_taken(server: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
-    """With such a certificate, a node could impersonate an API server or another node. masters: names and addresses
-    that are taken, besides those in this server's own certificate. Raises StatusError."""
+    """Raises StatusError if a certificate for this name and address could impersonate a master or another node.
+    `masters` adds reserved names and addresses to those in this server's certificate."""
     from cryptography import x509
 
     from knarr.kits.crypto.certificates import general_names
@@ -302,7 +304,7 @@ def claim(server: RouteContext, name: str, address: str, may_replace: bool, may_
             server.local.create(wanted)
             return
         node = node_of(server, name)
-        # a Node that never joined is a master's
+        # The first master never joined, so its Lease has no address.
         holder = found["metadata"].get("annotations", {}).get(ADDRESS) or next(iter(internal_addresses(node or {})), "")
         if holder != address and renewed(found) and not may_move:
             raise Conflict(f"node {name} already exists, at {holder or 'another host'}")

@@ -24,7 +24,7 @@ def listed(server: RouteContext, request: Request) -> Response:
 
 
 def _with_nodes(server: RouteContext) -> dict[str, str]:
-    """The masters that have a Node. Removing a host deletes that."""
+    """The addresses of the masters' Nodes, by name. A removed host has no Node."""
     query = {"labelSelector": CONTROL_PLANE, "resourceVersion": "0"}
     nodes: list[Object] = server.local.request("list", "", "v1", "nodes", query=query)["items"]
     return {

@@ -90,7 +90,7 @@ def _pods(server: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
 
 
 def _named(server: RouteContext, names: set[str]) -> list[Object]:
-    """The Nodes with these names. The pods of one workload are on a small part of a large cluster."""
+    """The Nodes with these names. They are usually few, so they are read one by one."""
     few = len(names) <= _NODES_READ_SINGLY_MAX
     queries = [{"fieldSelector": f"metadata.name={name}"} for name in names] if few else [{}]
     pages = (server.local.request("list", "", "v1", "nodes", query=query) for query in queries)
@@ -98,7 +98,7 @@ def _named(server: RouteContext, names: set[str]) -> list[Object]:
 
 
 def _measured(pod: RunningPod, figures: Figures) -> Object | None:
-    """The metrics of its running containers; None if one of them has none yet."""
+    """The metrics of a pod's running containers; None if one of them has none yet."""
     keys = [(pod.namespace, pod.name, name) for name in pod.containers]
     if any(key not in figures.used for key in keys):
         return None
@@ -115,7 +115,7 @@ def _usage(use: Use) -> Object:
 
 
 def _shown(known: Object, window: Window | None = None) -> Object:
-    """The head of an object's metrics. Those of a hollow node have no window, and are of this moment."""
+    """The metadata, timestamp and window. A hollow node's metrics have no window, and the current time."""
     now = clock.now()
     end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
     measured = format_time(end)

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 IMMUTABLE_SECONDS = 365 * 24 * 3600
 
 _made: dict[int, tuple[object, openapi.Documents]] = {}
-# Building them takes much memory, so concurrent requests wait.
+# Building the documents takes much memory, so concurrent requests wait.
 _making = threading.Lock()
 
 

@@ -69,7 +69,7 @@ def command(
     try:
         connection = connect(kubeconfig, context_name or "")
     except ConfigError as error:
-        raise Refusal(str(error)) from None  # it says what to do
+        raise Refusal(str(error)) from None  # The message includes a hint.
     if not yes_load_this_server and not is_here(connection):
         message = f"{connection.servers[0]} is not on this machine, and this puts load on it"
         raise Refusal(message, "to test it anyway, add --yes-load-this-server")

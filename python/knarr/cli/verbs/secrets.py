@@ -46,7 +46,6 @@ def rotate(data_dir: str | None) -> None:
 
 
 def text(found: dict[str, Any]) -> str:
-    """The status for people."""
     counts = found["secrets"]
     if not found["enabled"]:
         return f"encryption  off; run `knarr secrets enable`\nsecrets     {counts['plain']} plain"

@@ -30,7 +30,6 @@ def command(data_dir: str | None, output: str | None) -> None:
 
 
 def text(found: dict[str, Any]) -> str:
-    """The same for people."""
     node = found["node"]
     lines = [f"{'ROLE':<12} {'PID':>8} {'MEMORY':>9} {'RESTARTS':>8}"]
     for name, role in found["roles"].items():

@@ -59,7 +59,7 @@ def command(
 
 
 def _diagnose(session: Session, words: list[str], all_namespaces: bool) -> Diagnosis:
-    """words: kind and name, or none."""
+    """`words` is the kind and the name, or empty."""
     from knarr.client.wire import finish
     from knarr.diagnosis import diagnose, diagnose_all
     from knarr.sdk.kinds import Kinds

@@ -48,9 +48,8 @@ def with_master(
     seconds: float = 0,
     at: str = "",
 ) -> T:
-    """Send a request to this host's server or, on a node, to the first master that accepts it. others: not to this
-    host's own server. at: only to this ADDRESS:PORT. Raises ApiError for an error response, and Refusal if there is no
-    response."""
+    """Send a request to this host's server or, on a node, to the first master that accepts it. `others` skips this
+    host's server, and `at` names the only ADDRESS:PORT to try. Raises ApiError, or Refusal if no master responds."""
     urls = [f"https://{each}" for each in known(config)]
     if at:
         urls = [f"https://{at}"]
@@ -75,7 +74,7 @@ def _with_first(config: Config, urls: list[str], request: Callable[[HttpClient],
 def call(
     config: Config, method: str, path: str, body: Any = None, *, others: bool = False, seconds: float = 0
 ) -> dict[str, Any]:
-    """`with_master` for one request with JSON in both directions. An empty response gives an empty object."""
+    """Send a JSON request to a master, and parse the response. An empty response gives an empty object."""
     data = None if body is None else json.dumps(body).encode()
     response = with_master(config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds)
     result: dict[str, Any] = json.loads(response or b"{}")

@@ -22,21 +22,17 @@ LABEL = "group.json"  # in the store's directory
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A group of masters. recoveries: how many recoveries and restores led to it. founded: Unix time, but greater than
-    that of every group that it succeeds; 0 for a cluster's first group.
-
-    Groups are ordered by `founded`. The count would not do, because an old snapshot does not know the later ones.
-    """
+    """A group of masters. Groups are ordered by `founded`, because an old snapshot cannot count later recoveries."""
 
     id: str
-    recoveries: int = 0
-    founded: int = 0
+    recoveries: int = 0  # How many recoveries and restores led to it.
+    founded: int = 0  # Unix time, but later than that of all predecessors; 0 for a cluster's first group.
 
     def succeeds(self, other: Group) -> bool:
         return self.id != other.id and self.founded > other.founded
 
     def admits(self, other: Group | None) -> bool:
-        """Whether a host of this group may use a master of `other`. None: its release does not name groups."""
+        """Whether a host of this group may use a master of `other`, which is None for an older release."""
         return self.founded == 0 if other is None else other.id == self.id or other.succeeds(self)
 
     def __str__(self) -> str:
@@ -44,7 +40,7 @@ class Group:
 
 
 def successor(new_id: str, *earlier: Group | None) -> Group:
-    """A new group that follows these."""
+    """A new group that succeeds all `earlier` ones."""
     known = [each for each in earlier if each is not None]
     recoveries = max((each.recoveries for each in known), default=0) + 1
     return Group(new_id, recoveries, max([int(time.time()), *(each.founded + 1 for each in known)]))
@@ -60,21 +56,16 @@ def group_in(value: Any) -> Group | None:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A node has only the group. Addresses are those of the API, as ADDRESS:PORT.
-
-    member: this master's id; 0 until its store exists. applied: an entry that its store has. address: where it last
-    served. masters: the group's members by name. former: masters of the groups that this host has succeeded, which
-    must stop if they return. removed, superseded_by: why this master must not serve again.
-    """
+    """A node records only the group. Addresses are those of the API, as ADDRESS:PORT."""
 
     group: Group
-    member: int = 0
-    applied: int = 0
-    address: str = ""
-    masters: dict[str, str] = field(default_factory=dict)
-    former: tuple[str, ...] = ()
-    removed: bool = False
-    superseded_by: Group | None = None
+    member: int = 0  # This master's id; 0 until its store exists.
+    applied: int = 0  # The index of an entry that its store is known to have.
+    address: str = ""  # Where it last served.
+    masters: dict[str, str] = field(default_factory=dict)  # The members' addresses, by name.
+    former: tuple[str, ...] = ()  # The masters of earlier groups, which must stop if they return.
+    removed: bool = False  # If set, this master must not serve again.
+    superseded_by: Group | None = None  # The group that replaced this one, which also stops the master.
 
     @property
     def latest(self) -> Group:
@@ -86,7 +77,7 @@ class Record:
 
 
 def read(config: Config) -> Record | None:
-    """None if there is none or it is damaged; then it is made again from the store, or from a master's response."""
+    """Returns None for a missing or damaged record. It is then rebuilt from the store or a master's response."""
     record = _record_in(_json(config.paths.group))
     label = group_in(_json(config.paths.store / LABEL)) if config.master else None
     if label is not None and (record is None or label.succeeds(record.group)):

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from knarr import _core
 
 GROUP_POLL_SECONDS = 1.0
-MEMBERS_ANNOTATION = "knarr.dev/masters"  # of the EndpointSlice: all members, also those that are down
+MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, it lists all members, even stopped ones.
 KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
 log = logging.getLogger(__name__)
 
@@ -78,7 +78,7 @@ def forward(config: Config) -> _core.Forwarder:
 
 
 async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
-    """Record the group that the forwarder uses. Returns when that has become another one."""
+    """Record the group that the forwarder uses. Returns when the group changes."""
     import asyncio  # the server imports this module, and needs no event loop
 
     first = None
@@ -95,8 +95,8 @@ async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
         await asyncio.sleep(GROUP_POLL_SECONDS)
 
 
-async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]], None]) -> None:
-    """Call `heard` with all known masters and with those that serve now, at every change, until cancelled."""
+async def follow(config: Config, on_change: Callable[[Sequence[str], Sequence[str]], None]) -> None:
+    """Call `on_change` with the known and the serving masters after each change, until cancelled."""
     from knarr.client import HttpClient, Informer, load_kubeconfig
     from knarr.client.informer import ObjectSink
 
@@ -108,10 +108,10 @@ async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]],
             return  # ignore an empty list: a cluster without masters could not have sent it
         try:
             members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
-            heard(remember(config, [*masters, *members], is_complete=bool(members)), masters)
+            on_change(remember(config, [*masters, *members], is_complete=bool(members)), masters)
         except OSError as error:
             log.warning("the list of masters could not be saved", extra={"error": str(error)})
-            heard(masters, masters)
+            on_change(masters, masters)
 
     async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:
         sink = ObjectSink(changed)

@@ -16,7 +16,7 @@ SECONDS_MAX = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A master that responds. group, member: None and 0 if its release does not tell them."""
+    """A master that responds. One of an older release reports no group, and the member id 0."""
 
     address: str
     ready: bool
@@ -25,7 +25,7 @@ class Peer:
 
 
 def ask(config: Config, addresses: Iterable[str], authority: bytes | None = None) -> list[Peer]:
-    """Those that respond with a certificate of this host's CA, or of `authority`. None do if the CA cannot be read."""
+    """The masters that respond with a certificate of this host's CA, or of `authority`; none if it is unreadable."""
     from knarr import _core
 
     targets = {each: target for each in addresses if (target := _resolved(each))}

@@ -1,4 +1,4 @@
-"""Lets the commands of `knarr snapshot` take a path or an s3:// URL. s3: the flags `--snapshot-s3-...` by field."""
+"""Lets `knarr snapshot` take a path or an s3:// URL. Each `s3` argument has the `--snapshot-s3-...` settings."""
 
 from __future__ import annotations
 

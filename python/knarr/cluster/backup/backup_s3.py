@@ -27,7 +27,7 @@ PART_BYTES: Final = 5 << 20  # the least that S3 accepts
 PARALLEL_PARTS: Final = 2
 KEYS_HINT: Final = "check the keys of --snapshot-s3-credentials or AWS_ACCESS_KEY_ID, and their permissions"
 SERVER_HINT: Final = "check that server, --snapshot-s3-endpoint and --snapshot-s3-region"
-HINTS: Final = {  # by a part of the reason, first match
+HINTS: Final = {  # The first key that occurs in the error selects the hint.
     "NoSuchBucket": "create the bucket, or correct its name",
     "NoSuchKey": "`knarr snapshot list s3://BUCKET/PREFIX` shows what is there",
     "RequestTimeTooSkewed": "set this host's clock",
@@ -41,7 +41,7 @@ class Bucket:
     """All methods raise Refusal for errors of the server or the network, and OSError for those of local files."""
 
     def __init__(self, name: str, values: Mapping[str, Any], seconds_max: float | None = None) -> None:
-        """values: the flags `--snapshot-s3-...` by field. seconds_max: for each request, which is then tried once."""
+        """`values` has the S3 settings. With `seconds_max`, each request has that timeout and no retry."""
         backup_s3_settings.require_library()
         from obstore.store import S3Store
 
@@ -70,7 +70,7 @@ class Bucket:
             self._store = S3Store(name, config=config, client_options=client, retry_config={"max_retries": retries})
 
     def objects(self, prefix: Url) -> list[Backup]:
-        """Those directly below the prefix."""
+        """The objects directly below the prefix."""
         with self._failing_as("cannot list", prefix):
             found = self._store.list_with_delimiter(prefix.key or None)["objects"]
         return [
@@ -79,7 +79,7 @@ class Bucket:
         ]
 
     def upload(self, file: Path, url: Url) -> None:
-        """Read the object back afterwards, and remove it unless it equals the file."""
+        """Upload a file and read it back. An object that differs is deleted."""
         with file.open("rb") as content:
             expected = hashlib.file_digest(content, "sha256").digest()
         with self._failing_as("cannot write", url):
@@ -96,7 +96,7 @@ class Bucket:
             raise
 
     def download(self, url: Url, file: Path) -> None:
-        """file: a new one, which gets mode 0600."""
+        """Create `file` with mode 0600."""
         with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
             out.writelines(self._pieces(url))
 
@@ -140,7 +140,7 @@ def reason(text: str) -> str:
 
 @contextmanager
 def _without_aws_variables() -> Iterator[None]:
-    """The library reads dozens of them, and some would override the endpoint or the keys."""
+    """Hide the AWS_ variables from the library, because some would override the endpoint or the keys."""
     hidden = {name: os.environ.pop(name) for name in list(os.environ) if name.startswith("AWS_")}
     try:
         yield

@@ -19,24 +19,18 @@ OVERDUE_SECONDS: Final = 3600
 
 
 class Backup(NamedTuple):
-    """path: of a file, or an s3:// URL. taken: seconds since the epoch."""
-
-    path: str
+    path: str  # A file or an s3:// URL.
     size: int
-    taken: float
+    taken: float  # In seconds since the epoch.
 
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """backups: the good ones, oldest first. Retention deletes no other files. pending: the one that is being written;
-    the size of a file is 0 until it is verified. error, hint, failed: why and when the last attempt failed, if it did.
-    """
-
-    backups: tuple[Backup, ...] = ()
-    pending: Backup | None = None
-    error: str = ""
+    backups: tuple[Backup, ...] = ()  # The verified backups, oldest first. Retention deletes no other files.
+    pending: Backup | None = None  # The backup in progress. A file's size is 0 until it is verified.
+    error: str = ""  # Why the last attempt failed, if it did.
     hint: str = ""
-    failed: float = 0
+    failed: float = 0  # The time of that failure.
 
     @property
     def succeeded(self) -> float | None:
@@ -69,7 +63,7 @@ def newest(config: Config) -> str | None:
 
 
 def scheduled(config: Config, state: State, started: float, now: float) -> float:
-    """When the next good backup should be made. One that was missed is made up. started: of the server."""
+    """When the next backup is due, including a missed one. `started` is the server's start time."""
     schedule = parse_schedule(config.snapshot_schedule_cron)
 
     def after(instant: float) -> float:

@@ -26,7 +26,7 @@ from knarr.cluster.supervision import notify
 from knarr.cluster.supervision.processes import command
 from knarr.kits import prometheus
 
-POLL_SECONDS: Final = 30  # the clock may be set, and users make backups too
+POLL_SECONDS: Final = 30  # The clock may jump, and users make backups too.
 BACKUP_SECONDS_MAX: Final = 3 * 3600
 INTERRUPT_SECONDS_MAX: Final = 2
 OOM_SCORE: Final = 1000  # if the second store does not fit into memory, the kernel kills the backup, not the server
@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 
 class BackupTimer:
-    """publish: gets the metrics, in Prometheus' text format."""
+    """Runs the scheduled backups, and passes their metrics to `publish` in Prometheus' text format."""
 
     def __init__(self, config: Config, publish: Callable[[str], None]) -> None:
         self.config, self.publish = config, publish

@@ -30,7 +30,7 @@ from knarr.kits.system.paths import make_directory
 
 
 def make(config: Config) -> Backup:
-    """Raises Refusal, which `knarr status` then shows too, and OSError."""
+    """Make a backup. Raises OSError, or a Refusal that `knarr status` then shows too."""
     with snapshots.working(config):
         try:
             prefix = backup_settings.bucket_prefix(config)
@@ -119,7 +119,7 @@ def is_intact(backup: Backup) -> bool:
 
 
 def _free_name(config: Config, state: State, now: float, location: str, exists: Callable[[str], bool]) -> str:
-    """Never that of a recorded backup, even a deleted one: retention would take the new file for it."""
+    """An unused name. Those of recorded backups are never reused, because retention would delete the new file."""
     recorded = {each.path for each in state.backups}
     stem = f"knarr-{config.node_name[:200]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}"
     suffix = ".tar.age" if config.snapshot_recipients else ".tar"

@@ -26,15 +26,13 @@ SUMS: Final = "SHA256SUMS"
 KEYS: Final = ("pki/ca.crt", "pki/ca.key", "pki/sa.key", "pki/sa.pub")
 ENCRYPTION_KEYS: Final = "encryption-config.yaml"
 SECURITY_SETTINGS: Final = "security.json"
-MEMBER_BYTES_MAX: Final = 16 << 20  # of all but the store
+MEMBER_BYTES_MAX: Final = 16 << 20  # The limit for each member except the store.
 
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """about: cluster, taken, by, settings, masters; and bytes, the size of the store. files: the other members."""
-
-    about: dict[str, Any]
-    files: dict[str, bytes]
+    about: dict[str, Any]  # Has cluster, taken, by, settings, masters, and the store's size as bytes.
+    files: dict[str, bytes]  # The other members of the archive.
 
 
 def write(
@@ -142,7 +140,7 @@ def _copy(content: IO[bytes], to: Path | None) -> str:
 
 
 def _sums(digests: Mapping[str, str]) -> bytes:
-    """In the format of sha256sum."""
+    """Format the digests as sha256sum does."""
     return "".join(f"{digests[name]}  {name}\n" for name in sorted(digests)).encode(errors="replace")
 
 

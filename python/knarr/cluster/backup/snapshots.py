@@ -32,8 +32,8 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.text.timestamps import format_time
 
-NO_LEADER = "noLeader"  # in the description: the master may have lacked recent writes
-SAVE_SECONDS_MAX = 600.0  # without the file growing
+NO_LEADER = "noLeader"  # This key of the description marks a snapshot that may lack recent writes.
+SAVE_SECONDS_MAX = 600.0  # How long the file may stop growing.
 
 
 def save(config: Config, file: Path) -> dict[str, Any]:
@@ -49,7 +49,7 @@ def save(config: Config, file: Path) -> dict[str, Any]:
 
 @contextmanager
 def working(config: Config) -> Iterator[None]:
-    """Only one process saves at a time, so it can delete what a killed one has left. Raises Refusal, OSError."""
+    """Lock the scratch directory, and delete the leftovers of killed processes. Raises Refusal, OSError."""
     require_master(config)
     scratch = config.paths.snapshot_scratch
 
@@ -72,8 +72,8 @@ def draft_of(file: Path) -> Path:
 
 @contextmanager
 def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
-    """Write and verify the draft of `file`, within `working`. Yields the same as `status`; the caller may `publish` it.
-    Raises Refusal, OSError."""
+    """Write and verify the draft of `file`, and yield its description. The caller holds `lock_scratch`, and may
+    `publish` the draft. Raises Refusal, OSError."""
     draft = draft_of(file)
     recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
     # The master has none of the administrator's private keys. It verifies with one that it forgets afterwards.
@@ -127,7 +127,7 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
 
 
 def files_of(config: Config) -> dict[str, bytes]:
-    """Call it after the store was saved: keys of Secrets are only added. Raises Refusal, OSError."""
+    """Call this after saving the store, so that it includes all keys of the Secrets. Raises Refusal, OSError."""
     with alone(config.paths.data_dir):  # a rotation replaces them one by one
         files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
     files[SECURITY_SETTINGS] = json.dumps(security.shared(config)).encode()
@@ -165,7 +165,7 @@ def status(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
 
 
 def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
-    """The same, after a trial restore into a temporary directory. Raises Refusal, OSError."""
+    """Restore a snapshot into a temporary directory, and return its description. Raises Refusal, OSError."""
     with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
         return loaded(file, identities, Path(scratch)).about
 

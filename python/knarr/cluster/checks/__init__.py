@@ -28,7 +28,7 @@ def needs_root(_config: Config, _host: Host) -> Iterable[Result]:
 
 
 def selected(config: Config, starting: bool) -> dict[str, Check]:
-    """The checks for these settings, by name. starting: leave out what the agent is about to ask its runtime anyway."""
+    """The checks for these settings, by name. `starting` omits those that the agent is about to make itself."""
     always: dict[str, Check] = {
         "system": kernel.system,
         "address": network.node_address,

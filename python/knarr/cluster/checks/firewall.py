@@ -124,7 +124,7 @@ def covers(rules: str, addresses: str) -> bool:
 
 
 def subnet(config: Config) -> str:
-    """The subnet of the node's address, where the other hosts usually are. A public one has strangers in it."""
+    """The node's subnet, where the other hosts usually are. A public subnet is not suggested."""
     for link in ip_json("address", "show"):
         for each in link.get("addr_info", ()):
             if each.get("local") == config.node_ip:

@@ -7,7 +7,7 @@ import re
 from dataclasses import dataclass
 from pathlib import Path
 
-# by Debian's name, where they differ
+# The RPM names of the Debian packages that are named differently.
 RPM_PACKAGES = {
     "iproute2": "iproute",
     "iptables": "iptables-nft",
@@ -21,10 +21,8 @@ DOCKER_REPOSITORY = "https://download.docker.com/linux/rhel/docker-ce.repo"
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """root: the directory that holds /proc, /sys and /etc. kernel: the release of the running kernel."""
-
-    root: Path = Path("/")
-    kernel: str = os.uname().release
+    root: Path = Path("/")  # The directory that holds /proc, /sys and /etc.
+    kernel: str = os.uname().release  # The release of the running kernel.
 
     def path(self, name: str | Path) -> Path:
         return self.root / Path(name).relative_to("/")

@@ -22,7 +22,7 @@ DEFAULT_ROUTE_BITS_MAX = 7  # VPNs replace the default route with a few short pr
 
 
 def node_address(config: Config, _host: Host) -> Iterator[Result]:
-    """Whether detection had a clear choice."""
+    """Warn if the detected address is loopback, or one of several candidates."""
     if not config.node_ip_detected or config.join or address.routed_address() or not address.is_local(config.node_ip):
         return
     found = address.link_addresses()
@@ -46,7 +46,7 @@ def routes(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def overlapping_routes(ranges: Mapping[str, str]) -> list[Result]:
-    """ranges: by the name that a message gives each."""
+    """`ranges` maps the name for messages to the CIDR."""
     foreign = [route for route in ip_json("-4", "route", "show") if is_foreign(route)]
     return [found for flag, cidr in ranges.items() for route in foreign if (found := overlap(flag, cidr, route))]
 
@@ -101,6 +101,6 @@ def bypasses_proxy(text: str) -> bool:
         try:
             if entry.strip() == "*" or own in ipaddress.ip_network(entry.strip(), strict=False):
                 return True
-        except ValueError:  # a name
+        except ValueError:  # The entry is a host name.
             continue
     return own.is_loopback

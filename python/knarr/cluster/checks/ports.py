@@ -21,7 +21,7 @@ SSH_PORT = 22
 
 
 def listening(config: Config, _host: Host) -> Iterator[Result]:
-    """The ports of the roles that are not running."""
+    """Check that the ports of the stopped roles are free."""
     other_port = "choose another with --port"
     if config.port == AgentConfig.port:
         yield fatal(f"--port {config.port} is the node's own port", other_port)

@@ -19,7 +19,7 @@ from knarr.network import nft
 
 
 def required(severity: Callable[[str, str], Result], require: Callable[..., str], *arguments: str) -> Result:
-    """One of the agent's requirements as a result."""
+    """Run one of the agent's checks, and convert its error to a result."""
     try:
         return ok(require(*arguments))
     except AgentError as cause:

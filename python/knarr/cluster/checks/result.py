@@ -1,4 +1,4 @@
-"""What a check finds."""
+"""The result of a check."""
 
 from __future__ import annotations
 
@@ -6,12 +6,10 @@ from typing import Literal, NamedTuple
 
 
 class Result(NamedTuple):
-    """fix: the command or step that solves a problem. fatal: whether the roles cannot even start with this error."""
-
     status: Literal["ok", "warning", "error"]
     message: str
-    fix: str = ""
-    fatal: bool = False
+    fix: str = ""  # The command or step that solves the problem.
+    fatal: bool = False  # The roles cannot even start with this error.
 
 
 def ok(message: str) -> Result:

@@ -28,8 +28,8 @@ from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
 
-API_SECONDS_MAX = 5.0  # a broken cluster is a common reason to delete one
-MEASURED_FILES_MAX = 20_000  # of one volume, so that the list comes at once
+API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
+MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
 HOSTS_LISTED_MAX = 20
 SETTINGS_FILES = ("config.copy", "config.json")
 """They are deleted last, in this order, so that an interrupted deletion can be repeated."""
@@ -37,13 +37,10 @@ SETTINGS_FILES = ("config.copy", "config.json")
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """is_inside: whether it is deleted with the data directory. is_current: whether the details are from the API,
-    rather than from the last mount."""
-
     path: Path
     details: Record
-    is_inside: bool
-    is_current: bool = False
+    is_inside: bool  # It is deleted with the data directory.
+    is_current: bool = False  # The details come from the API, not from the last mount.
 
     @property
     def is_disposable(self) -> bool:

@@ -84,7 +84,7 @@ def join(
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
         lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
         files = (ask_master if master else ask_node)(config, url, authority, token, given, say)
-    except BaseException:  # an interrupt too
+    except BaseException:  # This includes KeyboardInterrupt.
         if fresh:
             undo(config.paths, there)
         raise

@@ -74,28 +74,28 @@ def authority_with(bundle: str, ca_hash: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """The cluster's response to this host. contents: of files in the data directory, by path."""
+    """The cluster's response to this host."""
 
     settings: dict[str, Any]
     masters: list[str]
-    contents: dict[str, bytes]
+    contents: dict[str, bytes]  # The files for the data directory, by path.
     group: Group | None
     encryption_keys: str = dataclasses.field(default="", repr=False)
 
 
-def save(config: Config, told: Told) -> None:
+def save(config: Config, response: Told) -> None:
     """Write a host's new identity and its settings. Raises Refusal, OSError."""
-    # The agent's certificate last: until then a node counts as damaged, so an interrupted command starts over.
-    for path in sorted(told.contents, key=lambda path: path == "pki/agent.crt"):
-        write_private(config.paths.data_dir / path, told.contents[path])
-    if told.encryption_keys:
-        encryption.restore_keys(config, told.encryption_keys.encode())
-    remember(config, told.masters)
+    # Write the agent's certificate last. Without it a node counts as damaged, so an interrupted join starts over.
+    for path in sorted(response.contents, key=lambda path: path == "pki/agent.crt"):
+        write_private(config.paths.data_dir / path, response.contents[path])
+    if response.encryption_keys:
+        encryption.restore_keys(config, response.encryption_keys.encode())
+    remember(config, response.masters)
     config.save()
-    if told.group is None:
+    if response.group is None:
         config.paths.group.unlink(missing_ok=True)
     else:
-        group_record.write(config, Record(told.group))
+        group_record.write(config, Record(response.group))
 
 
 def ask_node(
@@ -141,12 +141,12 @@ def ask_master(
     if "store" not in answer:
         settings |= (
             {name: DEFAULTS[name] for name in store_settings.EXTERNAL} if replaces else {}
-        )  # it may have left etcd
+        )  # The cluster may have moved away from etcd.
         contents["invitation"] = base64.b64decode(answer["invitation"])
         if answer.get("raftCARequired"):
             contents[f"pki/{raft_ca.REQUIRED}"] = b""
         return Told(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
-    # The files of the flags, if there are any, are this host's own.
+    # Files that this host's flags name override those of the cluster.
     settings |= shared(answer["store"]["settings"], given)
     for name, content in answer["store"]["files"].items():
         if given.get(name) is None:
@@ -186,7 +186,7 @@ def refuse_clock(server_now: datetime | None) -> None:
 
 
 def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | None) -> dict[str, Any]:
-    """Send a request to join, and repeat it while the cluster asks for patience. Raises Refusal, ApiError."""
+    """Send a join request, and retry while the cluster is busy. Raises Refusal, ApiError."""
     connection = Connection((url,), ca=authority.encode(), token=token)
     response: dict[str, Any] = {}
 

@@ -27,12 +27,12 @@ LEAVE = "/knarr/v1/leave"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
-DRAIN_SECONDS_MAX = 180.0  # without a pod ending, in addition to the longest grace period
+DRAIN_SECONDS_MAX = 180.0  # How long no pod may end, in addition to the longest grace period.
 DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 
 
 def would_hear(standing: dict[str, Any], member: dict[str, Any]) -> bool:
-    """Whether this master would hear from that one if it worked. A follower hears only from the leader."""
+    """Whether this master should get messages from that member. A follower gets them only from the leader."""
     return bool(standing["leads"] or standing["leader"] is None or member["leads"])
 
 
@@ -46,7 +46,7 @@ def remove(config: Config, name: str) -> None:
 
 
 def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
-    """Remove another host, and revoke its credentials. force: also if nothing is known of it. Raises Refusal."""
+    """Remove another host, and revoke its credentials. `force` allows an unknown host. Raises Refusal."""
     is_member = any(each["name"] == name for each in group(config)["members"])
     if name == config.node_name:
         raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
@@ -153,7 +153,7 @@ def evictable(config: Config) -> list[dict[str, Any]]:
 
 
 def original_address(config: Config) -> str:
-    """The address of another host that is alive under this host's name; "" if there is none, or no master tells."""
+    """The address of another live host with this host's name; "" if there is none, or no master responds."""
     from knarr.agent.node.duplicate import foreign_address
     from knarr.apiserver.routes.join import renewed
 

@@ -23,11 +23,11 @@ def recover(config: Config, say: Say) -> None:
     if config.store:
         raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
     check_key_file(config)  # the running server may have the last copy of the key
-    record, fellows = group_record.read(config), peers.fellow_masters(config)
-    found = peers.ask(config, fellows)
-    refuse_needless(config, record, fellows, found)
-    master_status.refuse_unverified(config, fellows, found)
-    if not fellows and any(each.ready for each in peers.ask(config, [masters.own_address(config)])):
+    record, peer_list = group_record.read(config), peers.fellow_masters(config)
+    found = peers.ask(config, peer_list)
+    refuse_needless(config, record, peer_list, found)
+    master_status.refuse_unverified(config, peer_list, found)
+    if not peer_list and any(each.ready for each in peers.ask(config, [masters.own_address(config)])):
         say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
         return
     if not store_guard.has_data(config):
@@ -36,18 +36,18 @@ def recover(config: Config, say: Say) -> None:
     is_whole = store_guard.is_rescued(config) or store_guard.stored_problem(config) is None
     group = group_record.successor(refound(config), record.latest if record else None, *(each.group for each in found))
     config.paths.invitation.unlink(missing_ok=True)
-    begin_group(config, group, [*fellows, *(record.former if record else ())])
+    begin_group(config, group, [*peer_list, *(record.former if record else ())])
     say(f"{config.node_name} is now the only master, of {group}")
     if not is_whole:
         say("this master's store was not up to date: the writes that it lacks are lost")
-    elif fellows:
+    elif peer_list:
         say("writes that had not reached this master are lost")
-    if fellows:
+    if peer_list:
         say("the other masters stop when they meet this one; to bring one back, run `knarr join --master` on it")
     lifecycle.up_detached(config, say)
 
 
-def refuse_needless(config: Config, record: Record | None, fellows: list[str], found: list[Peer]) -> None:
+def refuse_needless(config: Config, record: Record | None, peer_list: list[str], found: list[Peer]) -> None:
     """Raises Refusal if the cluster works or can work, or if another master has more of its data."""
     current = [each for each in found if record is None or record.group.admits(each.group)]
     problem = store_guard.local_problem(config)
@@ -55,7 +55,7 @@ def refuse_needless(config: Config, record: Record | None, fellows: list[str], f
         is_outdated = problem is not None or (record is not None and peers.latest_after(record, current) is not None)
         hint = store_guard.REPLACE if is_outdated else "nothing needs to be recovered; `knarr status` checks this host"
         raise Refusal(f"the cluster works: the master at {working.address} has a leader", hint)
-    is_majority = 2 * (len(current) + 1) > len(fellows) + 1
+    is_majority = 2 * (len(current) + 1) > len(peer_list) + 1
     if current and is_majority and store_guard.stored_problem(config) is None:
         addresses = ", ".join(each.address for each in current)
         hint = "start this master with `knarr up`, and check that the masters reach each other"
@@ -67,7 +67,7 @@ def refuse_needless(config: Config, record: Record | None, fellows: list[str], f
 
 
 def applied_at(config: Config, peer: Peer) -> int:
-    """The last entry that a master has applied; 0 if it does not tell."""
+    """The last entry that a master has applied; 0 if it does not respond."""
     try:
         return int(call_at(config, peer.address, "GET", MEMBERS)["standing"].get("applied", 0))
     except (ApiError, Refusal):
@@ -75,7 +75,7 @@ def applied_at(config: Config, peer: Peer) -> int:
 
 
 def applied_here(config: Config, record: Record) -> int:
-    """0 if this master's store has lost data."""
+    """The last entry that this master has applied; 0 if its store has lost data."""
     return 0 if store_guard.stored_problem(config) else record.applied
 
 

@@ -86,7 +86,7 @@ def require_same_cluster(known: Config, cluster: Cluster, authority: str) -> Non
 
 
 def is_same_cluster(known: Config, cluster: Cluster, authority: str) -> bool:
-    if not (bundle := trusted_before(known)):  # only the group is left to go by
+    if not (bundle := trusted_before(known)):  # Without a CA, only the group identifies the cluster.
         record, named = group_record.read(known), peers.ask(known, [cluster.address], authority.encode())
         return record is None or all(record.group.admits(each.group) for each in named)
     if authority_with(bundle, cluster.ca_hash):
@@ -112,7 +112,7 @@ def trusted_before(known: Config) -> str:
 
 
 def local_reason(known: Config) -> str:
-    """Why this host cannot start, by its own files; "" if it can."""
+    """Why this host's own files keep it from starting; "" if they do not."""
     problem = key_file_problem(known) or store_guard.local_problem(known) or certificate_problem(known)
     return problem.message if problem else ""
 
@@ -153,7 +153,7 @@ def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Ma
 
 
 def introduce(known: Config, cluster: Cluster, authority: str, say: Say) -> None:
-    """Tell a node of a master that it cannot learn of, because all that it knows are lost. Raises Refusal, OSError."""
+    """Add the named master to a node's list, in case all masters that it knows are lost. Raises Refusal, OSError."""
     is_new = cluster.address not in masters.known(known) and (bool(authority) or cluster.address != known.join)
     if follow_group(known, cluster, authority, say) or is_new:
         masters.remember(known, [cluster.address])

@@ -49,7 +49,7 @@ SKIPPED_REVISIONS_PER_SECOND = 100_000
 def restore_snapshot(
     data_dir: str | None, file: Path, given: Mapping[str, Any], say: Say, identities: Sequence[bytes] = ()
 ) -> None:
-    """An interrupted call can be repeated. Raises Refusal, OSError."""
+    """Restore a snapshot into a data directory. An interrupted call can be repeated. Raises Refusal, OSError."""
     directory = resolved(data_dir)
     before = load(directory) if remembered(directory) else None
     if before is not None and not before.master:
@@ -72,7 +72,7 @@ def restore_snapshot(
         former = peers.fellow_masters(before) if before else []
         found = refuse_beside_working_masters(config, before is not None, contents, former, say)
         record, known = group_record.read(before or config), contents.about.get("masters", [])
-        if not any(each.ready for each in found):  # otherwise this is a copy
+        if not any(each.ready for each in found):  # If the old cluster still works, this host becomes a separate copy.
             former = [*former, *known]
         new_id = unpack(config, file, identities, contents, scratch)
         earlier = (group_record.group_in(contents.about.get("group")), record.latest if record else None)
@@ -106,8 +106,8 @@ def restore_snapshot(
 def refuse_beside_working_masters(
     config: Config, in_place: bool, contents: Contents, fellows: list[str], say: Say
 ) -> list[peers.Peer]:
-    """The masters that respond. Raises Refusal if some work and know this host, for they would stop when they meet it.
-    On another host, the result is a copy of the cluster that they never meet."""
+    """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
+    them. A restore on an unknown host only makes a separate copy of the cluster."""
     own, saved = masters.own_address(config), contents.about.get("masters", [])
     found = peers.ask(config, fellows)
     found += peers.ask(config, [each for each in saved if each not in (own, *fellows)], contents.files["pki/ca.crt"])
@@ -134,8 +134,7 @@ def unpack(config: Config, file: Path, identities: Sequence[bytes], contents: Co
 
 
 def restored_settings(directory: str, contents: Contents, given: Mapping[str, Any]) -> tuple[Config, dict[str, bytes]]:
-    """The settings, and the files for the data directory. Those that are given come first, then the snapshot's, then
-    this host's. Raises Refusal."""
+    """The settings and files to restore. Flags override the snapshot, which overrides this host. Raises Refusal."""
     values = {**contents.about["settings"], **{name: value for name, value in given.items() if is_given(value)}}
     own = {each.key: each.field for each in SECURITY if each.field in values}
     saved = json.loads(contents.files.get(SECURITY_SETTINGS, b"{}"))

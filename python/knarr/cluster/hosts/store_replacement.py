@@ -34,8 +34,7 @@ def set_aside(config: Config) -> Path | None:
 
 
 def move_entries(source: Path, target: Path, kept: list[Path] | None = None) -> None:
-    """Entry by entry, because either directory may be a mount or a link to another disk. kept: files that are copied
-    instead. Raises OSError."""
+    """Move each entry by itself, because either directory may be a mount. `kept` files are copied. Raises OSError."""
     make_directory(target, 0o700)
     for entry in _entries(source):
         if entry in (kept or ()):

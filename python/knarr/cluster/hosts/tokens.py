@@ -32,11 +32,9 @@ LETTERS = string.ascii_lowercase + string.digits
 
 @dataclass(frozen=True, slots=True)
 class Token:
-    """expires: None if it does not expire."""
-
     text: str
     master: bool
-    expires: datetime.datetime | None
+    expires: datetime.datetime | None  # None if it does not expire.
 
     @property
     def id(self) -> str:

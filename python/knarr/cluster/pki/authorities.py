@@ -64,7 +64,7 @@ def _is_same(one: x509.Certificate, other: x509.Certificate) -> bool:
 
 
 def covers(one: x509.Certificate, other: x509.Certificate) -> bool:
-    """Whether a CA has the key of another, and is valid whenever that is."""
+    """Whether `one` has the same key as `other`, and its validity includes that of `other`."""
     begins, ends = one.not_valid_before_utc, one.not_valid_after_utc
     is_as_long = begins <= other.not_valid_before_utc and other.not_valid_after_utc <= ends
     return is_as_long and one.public_key() == other.public_key()

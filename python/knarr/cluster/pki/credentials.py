@@ -21,13 +21,13 @@ MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "
 
 
 def certificate_problem(config: Config) -> Refusal | None:
-    """What a start cannot mend by itself: a node's certificates and keys, and a master's CA and token key. That
+    """A problem that a start cannot repair: in a node's certificates or keys, or in a master's CA or token key. That
     includes dates that do not fit the clock."""
     return _found(_check_master if config.master else _check_node, config)
 
 
 def renewable_problem(config: Config) -> Refusal | None:
-    """What a start or `knarr certs renew` mends on a master whose CA is whole."""
+    """A problem that a start or `knarr certs renew` repairs, on a master whose CA is intact."""
     return _found(_check_renewable, config) if config.master else None
 
 
@@ -116,7 +116,7 @@ def bundle(pki: Path) -> str:
 
 
 def _pair(pki: Path, name: str) -> x509.Certificate:
-    """A certificate whose key is there too. Raises Refusal."""
+    """Read a certificate, and check that its key matches. Raises Refusal."""
     path, key = pki / f"{name}.crt", pki / f"{name}.key"
     certificate = read_certificate(path)
     if certificate.public_key() != read_key(key).public_key():

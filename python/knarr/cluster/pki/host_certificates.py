@@ -1,7 +1,7 @@
 """The cluster's certificates: a CA, which is created at the first start, and the certificates that it signs.
 
 A master has the CA's key and signs its own certificates. A node does not have the key. Here it only checks the
-certificates that it got when it joined; it asks a master to renew them (join.py).
+certificates that it got when it joined; it asks a master to renew them (renewal.py).
 
 The certificates for the Raft port (raft_ca.py) and for aggregated API servers have CAs of their own. Each master
 derives their keys from the key of the cluster's CA, so they are never stored or sent.
@@ -48,8 +48,8 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.system.paths import make_directory
 
-JOINED = "joined"  # a master's file with the `host` of its certificates
-# What programs outside of knarr verify, which may know only an earlier CA.
+JOINED = "joined"  # It holds the NAME:TIME that identifies a master in its certificates.
+# Other programs verify these certificates, and may know only an earlier CA.
 WITH_CHAIN = ("apiserver", "kubelet", "kubelet-client")
 # Entries of a data directory that are written only after the CA and the token key.
 SIGNS_OF_A_CLUSTER = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
@@ -87,7 +87,7 @@ def leaves(config: Config) -> list[Leaf]:
 
 
 def own_host(config: Config) -> str:
-    """The `host` of a master's certificates; "" if it has none under its present name."""
+    """The NAME:TIME in a master's certificates; "" if there is none for its current name."""
     path = config.paths.pki / JOINED
     host = path.read_text(errors="replace") if path.exists() else ""
     name, _, joined = host.rpartition(":")

@@ -51,7 +51,7 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.crypto.pem import blocks
 
-CHAIN_MAX = 4  # rotations that a client of the first CA survives; rustls follows at most six intermediates
+CHAIN_MAX = 4  # A client of the first CA survives so many rotations. rustls follows at most six intermediates.
 SEAL_LABEL = b"knarr rotation seal 1"
 SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # so that the signature cannot pass for that of a certificate
 NONCE_BYTES = 12
@@ -111,7 +111,7 @@ def _with_new_authority(
 
 
 def next_stage(state: Rotation) -> Rotation:
-    """The stage after one that is not the last."""
+    """Advance a rotation that is not in its last stage."""
     stage = STAGES[STAGES.index(state.stage) + 1]
 
     def listed(key: str, before: list[str]) -> list[str]:
@@ -134,7 +134,7 @@ def next_stage(state: Rotation) -> Rotation:
 
 
 def _serial_after(state: Rotation | None) -> int:
-    """From the clock, because hosts remember a later serial than a restored snapshot."""
+    """The serial comes from the clock, because hosts may remember a later one than a restored snapshot has."""
     return max(int(time.time()), state.serial + 1 if state else 0)
 
 
@@ -143,7 +143,7 @@ def _cipher(authority_key: ec.EllipticCurvePrivateKey) -> AESGCM:
 
 
 def signed(pki: Path, state: Rotation) -> str:
-    """The document for a state. Raises Refusal."""
+    """Sign a state with the CA's key, and return the document. Raises Refusal."""
     text = json.dumps(asdict(state))
     signature = read_key(pki / "ca.key").sign(SIGNATURE_PREFIX + text.encode(), ECDSA)
     return json.dumps({"state": text, "signature": base64.b64encode(signature).decode()})
@@ -166,8 +166,7 @@ def verified(pki: Path, document: str) -> Rotation:
 
 
 def adopt(pki: Path, document: str, is_master: bool) -> None:
-    """Make a document this host's copy, unless that is as new. Raises ValueError if it is not to be followed, Missed,
-    OSError."""
+    """Save a document if it is newer than this host's. Raises ValueError if it is invalid, MissedKeyError, OSError."""
     state, before = verified(pki, document), own(pki)
     if before is not None and before.serial >= state.serial:
         return
@@ -181,15 +180,15 @@ def adopt(pki: Path, document: str, is_master: bool) -> None:
 
 
 def _public_keys(state: Rotation) -> dict[str, list[object]]:
-    """By the file of the private key."""
+    """The trusted public keys, by the file name of their private key."""
     return {
         "sa.key": [load_pem_public_key(each.encode()) for each in state.token_keys],
-        "ca.key": [certificate_of(each).public_key() for each in state.authorities],  # last: it opens the seal
+        "ca.key": [certificate_of(each).public_key() for each in state.authorities],  # Last: it unseals the others.
     }
 
 
 def _unlisted(pki: Path, state: Rotation) -> list[str]:
-    """The files of a master whose keys a state does not know."""
+    """This master's key files whose keys the state does not list."""
     return [file for file, listed in _public_keys(state).items() if read_key(pki / file).public_key() not in listed]
 
 
@@ -237,7 +236,7 @@ def _unsealed(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dic
 
 
 def attach_chain(path: Path, state: Rotation | None) -> None:
-    """Put the certificates behind the one in a file that lead from its CA back to the earlier ones."""
+    """Append the cross-signed CAs to a certificate file, so that clients of earlier CAs trust it."""
     leaf, chain = blocks(path.read_text())[0], state.chain if state else []
     issuer = certificate_of(leaf).issuer
     start = next((at for at, link in enumerate(chain) if certificate_of(link).subject == issuer), len(chain))
@@ -245,7 +244,7 @@ def attach_chain(path: Path, state: Rotation | None) -> None:
 
 
 def without_retired(bundle: str, state: Rotation) -> str:
-    """A bundle of CAs without the retired ones, of which each master has made a certificate of its own."""
+    """Remove the retired CAs from a bundle. They are matched by key, because each master signs its own copy."""
     retired = [certificate_of(each).public_key() for each in state.retired]
     for block in blocks(bundle):
         with suppress(ValueError):

@@ -31,9 +31,9 @@ LOCK_SECONDS_MAX = 300.0
 STAMP = "checked.json"
 STAMP_VERSION = 3  # raise it when a release needs other certificates, so that the check of an older one does not count
 CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state")
-KEPT_VOLUMES = ("volumes", "volume-records")  # what `knarr leave` keeps; see agent/local_volumes.py
-LOST_AND_FOUND = "lost+found"  # of a disk that is mounted as the data directory
-# what an interrupted first start, join or restore leaves, with the temporary files of atomic writes
+KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these; see agent/local_volumes.py.
+LOST_AND_FOUND = "lost+found"  # It exists if a disk is mounted as the data directory.
+# An interrupted first start, join or restore leaves these, including the temporary files of atomic writes.
 FIRST_FILES = re.compile(
     r"pki|run|store|replaced|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
 )
@@ -43,7 +43,7 @@ def prepare(config: Config) -> None:
     """Create the data directory and everything that the roles need in it. Raises Refusal, and then removes what it has
     created for a new cluster."""
     paths = config.paths
-    there = paths.data_dir.exists()
+    existed = paths.data_dir.exists()
     make_data_dir(paths)
     fresh = not any(paths.data_dir.iterdir())
     try:
@@ -51,9 +51,9 @@ def prepare(config: Config) -> None:
             forget_previous_address(config)
             in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
             config.save()
-    except BaseException as cause:  # an interrupt too
+    except BaseException as cause:  # This includes KeyboardInterrupt.
         if fresh:
-            undo(paths, there)
+            undo(paths, existed)
         if isinstance(cause, OSError):
             raise refused_by_machine(cause, paths.data_dir) from None
         raise
@@ -70,7 +70,7 @@ def forget_previous_address(config: Config) -> None:
 
 @contextmanager
 def alone(directory: Path) -> Iterator[None]:
-    """If two start at once, they create the files one after the other."""
+    """Hold an exclusive lock on a directory. Raises Refusal if another process holds it for too long."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
 
     def pending() -> str:
@@ -87,9 +87,9 @@ def alone(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def undo(paths: Paths, there: bool) -> None:
-    """Remove a partly created cluster. there: whether the (empty) directory existed before."""
-    for path in paths.data_dir.iterdir() if there else (paths.data_dir,):
+def undo(paths: Paths, existed: bool) -> None:
+    """Empty the data directory, and remove it unless it `existed` before."""
+    for path in paths.data_dir.iterdir() if existed else (paths.data_dir,):
         if path.is_dir():
             shutil.rmtree(path, ignore_errors=True)
         else:

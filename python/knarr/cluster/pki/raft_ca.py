@@ -23,7 +23,7 @@ def files(config: Config) -> tuple[str, ...]:
 
 
 def legacy_files(config: Config) -> tuple[str, ...] | None:
-    """The same for masters that do not know the Raft CA; None if there can be none."""
+    """The files for peers that do not know the Raft CA; None once the migration is finished."""
     return _files(config.paths.pki, "ca", LEGACY_CERTIFICATE) if is_migrating(config) else None
 
 

@@ -18,7 +18,7 @@ CLUSTER_KEYS = ("ca.crt", "ca.key", "sa.key")
 
 
 def for_file(path: Path) -> str:
-    """For a missing or damaged file in `pki`."""
+    """The hint for a missing or damaged file in `pki`."""
     paths = Paths(path.parent.parent)
     if not remembered(str(paths.data_dir)):
         was_node = paths.kubeconfig("agent").exists() and not paths.kubeconfig("controllers").exists()

@@ -23,32 +23,26 @@ from knarr.kits.crypto.pem import key_id
 
 NAMESPACE, SECRET, FIELD = "kube-system", "knarr-keys", "rotation"
 FILE: Final = "rotation.state"
-ANNOTATION: Final = "knarr.dev/keys"  # of a Node: the serial of the state that its host has followed
+ANNOTATION: Final = "knarr.dev/keys"  # A Node's annotation with the serial that its host has loaded.
 CA, SERVICE_ACCOUNT = KEYS = ("ca", "service-account")
 TRUSTED, SIGNING, RENEWED, RETIRED = STAGES = ("trusted", "signing", "renewed", "retired")
 
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """Certificates and keys are PEM blocks. The first of `authorities` and of `token_keys` is the one that signs.
+    """Certificates and keys are PEM blocks. The first of `authorities` and of `token_keys` is the one that signs."""
 
-    serial: grows with each stage. started: seconds since the epoch. keys: those of KEYS that are replaced.
-    raft_authorities, front_proxy_authorities: in the order of `authorities`; empty if there is only the signer's.
-    chain: each CA, signed by its predecessor, the newest first. retired: CAs that other servers must forget.
-    sealed: the new private keys, encrypted under the old key of the CA.
-    """
-
-    serial: int
+    serial: int  # Grows with each stage.
     stage: str
-    started: int
-    keys: list[str]
+    started: int  # In seconds since the epoch.
+    keys: list[str]  # Which of KEYS are being replaced.
     authorities: list[str]
     token_keys: list[str]
-    raft_authorities: list[str]
-    front_proxy_authorities: list[str]
-    chain: list[str]
-    retired: list[str]
-    sealed: str
+    raft_authorities: list[str]  # In the order of `authorities`; empty if there is only the signer's.
+    front_proxy_authorities: list[str]  # Ordered like `raft_authorities`.
+    chain: list[str]  # Each CA, signed by its predecessor, the newest first.
+    retired: list[str]  # Other servers must stop trusting these CAs.
+    sealed: str  # The new private keys, encrypted with the old CA key.
 
     @property
     def old_token_keys(self) -> list[str]:
@@ -75,7 +69,7 @@ def document_in(secret: Mapping[str, Any] | None) -> str:
 
 
 def own_document(pki: Path) -> str:
-    """This host's copy; "" if it has none, or a damaged one, which the cluster's then replaces."""
+    """This host's copy of the document; "" if it is missing or damaged."""
     try:
         document = (pki / FILE).read_text()
         parsed(document)

@@ -73,7 +73,7 @@ def for_cluster(config: Config) -> None:
     )
     forwarder = masters.forward(config)
 
-    def heard(known: Sequence[str], serving: Sequence[str]) -> None:
+    def on_masters(known: Sequence[str], serving: Sequence[str]) -> None:
         forwarder.set_masters(known)
         forwarder.set_serving(serving)
         if config.master:
@@ -83,7 +83,7 @@ def for_cluster(config: Config) -> None:
                 log.warning("the kubeconfig could not be written", extra={"error": str(error)})
 
     async def follow_masters(_companion: Companion) -> None:
-        await masters.follow(config, heard)
+        await masters.follow(config, on_masters)
 
     async def follow_group(_companion: Companion) -> None:
         await masters.follow_group(config, forwarder)

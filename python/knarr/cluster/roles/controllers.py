@@ -19,7 +19,7 @@ def for_cluster(config: Config) -> None:
     """Run next to this machine's server until SIGTERM. They start again at each stage of a key rotation."""
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
-        serial = key_followers.loaded(config, "server")  # before the files, which are then at least as new
+        serial = key_followers.loaded(config, "server")  # Read it first, so that the files are at least as new.
         return _configured(config, serial), _server_moved_on(config, serial)
 
     run_until_outdated(configure)

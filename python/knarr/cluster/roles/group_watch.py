@@ -1,4 +1,4 @@
-"""A running master's place in its group: keeps the record current, and stops the server when it must not serve."""
+"""Keeps a running master's group record current, and stops the server when it must not serve."""
 
 from __future__ import annotations
 
@@ -86,7 +86,7 @@ class GroupWatch:
         with self._lock:
             self._record = dataclasses.replace(self._record, **changes)
             if self._record != self._saved and not self._is_deleted():
-                with suppress(OSError):  # a full disk; an older record only proves less
+                with suppress(OSError):  # The disk may be full. An outdated record is still safe.
                     group_record.write(self._config, self._record)
                     self._saved = self._record
 
@@ -118,7 +118,7 @@ class GroupWatch:
             self._update(removed=True)
             self._refuse(store_guard.removed())
         elif lost := standing.get("lostEntry"):
-            self._update(applied=lost)  # so that it refuses to start, whether or not the others still know
+            self._update(applied=lost)  # The next start then fails too, even if the other masters have forgotten.
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
             self._refuse(Refusal(message, store_guard.REPLACE))
         else:
@@ -133,7 +133,7 @@ class GroupWatch:
             return None
 
     def _check_files(self) -> None:
-        """A store goes on writing to files that were deleted, and would acknowledge writes that no start finds."""
+        """Stop if the store's files were deleted. It would go on acknowledging writes that a restart loses."""
         config = self._config
         if config.store or self._is_deleted():
             return
@@ -191,7 +191,7 @@ class GroupWatch:
                 self._announce()
 
     def _tell(self, address: str) -> None:
-        """A master of an earlier group may not know where this one is."""
+        """Announce this group to a master of an earlier one, which may not know this address."""
         from knarr.client.errors import ApiError
         from knarr.cluster.api.admin_client import call_at
 

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from knarr.apiserver.local import Local
 
 POLL_SECONDS = 1.0
-STOP_SECONDS_MAX = 1.0  # for a write of the server's thread; the server's stop ends a longer one
+STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the server aborts a longer one.
 log = logging.getLogger(__name__)
 
 
@@ -62,7 +62,7 @@ def take(config: Config, document: str) -> None:
 
 
 def _is_earlier(document: str, other: str) -> bool:
-    """After a start, a master's store is behind its files for a moment."""
+    """Compare two documents' serials. After a start, a master's store briefly lags behind its files."""
     try:
         return rotation_state.parsed(document).serial < rotation_state.parsed(other).serial
     except (ValueError, TypeError):
@@ -74,7 +74,7 @@ class MissedRotation(Refusal):
 
 
 class ServerFollower:
-    """The server's part. It has a thread of its own, because the server's other tasks may wait for a leader."""
+    """Follows rotations in the server. It has its own thread, because other tasks may wait for a leader."""
 
     def __init__(self, config: Config, local: Local, reload_certificates: Callable[[], None]) -> None:
         self._config = config
@@ -87,7 +87,7 @@ class ServerFollower:
         self._thread: threading.Thread | None = None
 
     def catch_up(self) -> None:
-        """Take the state that the store has, before the server serves. Raises MissedRotation."""
+        """Load the state from the store, before the server listens. Raises MissedRotation."""
         self._attempt(self._load)
         self.raise_if_missed()
 
@@ -117,7 +117,7 @@ class ServerFollower:
             step()
             self._failure = ""
         except Exception as error:  # noqa: BLE001 - the thread must go on
-            # A rotation waits for every member of an embedded store, so there the state is that of an old snapshot.
+            # On an embedded store a rotation waits for all members, so the state must be from an old snapshot.
             if isinstance(error, MissedRotation) and self._config.store:
                 self._missed = error
             elif str(error) != self._failure:

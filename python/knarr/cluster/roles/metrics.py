@@ -28,7 +28,7 @@ def master_metrics(config: Config) -> str:
 
 
 def read_controllers(path: Path) -> str | None:
-    """None unless their whole response arrives."""
+    """The controllers' metrics; None unless the whole response arrives."""
     try:
         with socket.socket(socket.AF_UNIX) as connection, short_socket_path(path) as address:
             connection.settimeout(CONTROLLERS_SECONDS)

@@ -19,25 +19,25 @@ from knarr.kits.tasks import report_healthy
 if TYPE_CHECKING:
     from knarr.agent.agent import Companion
 
-PROCESS_POLL_SECONDS = 0.1  # while the agent waits for the other processes
-PROCESS_SECONDS_MAX = 30.0  # then it reports that they have not followed
+PROCESS_POLL_SECONDS = 0.1  # How often the agent checks the other processes.
+PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports that they have not loaded the keys.
 RECHECK_SECONDS = 30.0  # a Node that was created again has lost its annotation
 
 
 async def follow_on_node(config: Config, companion: Companion) -> None:
-    """Runs until it is cancelled. It also closes the node's port to removed hosts."""
+    """Follow rotations until cancelled, and close the node's port to removed hosts."""
     from knarr.client import Informer
     from knarr.client.informer import ObjectSink
 
     changed = asyncio.Event()
 
-    def heard(_event: str, secret: dict[str, Any], _before: dict[str, Any] | None) -> None:
+    def on_secret(_event: str, secret: dict[str, Any], _before: dict[str, Any] | None) -> None:
         for key, value in (secret.get("data") or {}).items():
             if key.startswith("removed-") and (valid_from := base64.b64decode(value)).isdigit():
                 companion.credentials.revoke(key.partition(".")[2], min(int(valid_from), 1 << 62))
         changed.set()
 
-    sink, secrets = ObjectSink(heard), SECRETS
+    sink, secrets = ObjectSink(on_secret), SECRETS
     informer = Informer(companion.client, secrets, sink, namespace=NAMESPACE, field_selector=f"metadata.name={SECRET}")
     watching = asyncio.create_task(informer.run())
     try:

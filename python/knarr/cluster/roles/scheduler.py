@@ -17,8 +17,7 @@ from knarr.files.scheduler_file import configured
 
 
 def run(kubeconfig: str | None, configuration: str | None, lease: str) -> None:
-    """Run until SIGTERM. kubeconfig None: like kubectl, and in a pod its ServiceAccount. lease: of all schedulers with
-    this name only one places pods."""
+    """Run until SIGTERM. Without a kubeconfig, connect as kubectl does. Only the holder of `lease` places pods."""
     try:
         asyncio.run(_serve(kubeconfig, configuration, lease))
     except ConfigError as error:

@@ -86,10 +86,10 @@ def run(config: Config) -> None:
         backups.start()
         # a signal interrupts the wait, and its handler runs in between
         shown = written(config)
-        if supervised:  # otherwise no agent follows
+        if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
         while not stop.wait(LOOK_SECONDS):
-            is_migrated = is_migrated or finish_migration(server, config)  # again, it would recreate deleted data
+            is_migrated = is_migrated or finish_migration(server, config)  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm(server.local, config)
             master_node.reconcile(server.local, config)
             if (now := written(config)) != shown and reloaded(server, options):
@@ -176,7 +176,6 @@ def member(config: Config) -> dict[str, Any]:
 
 
 def written(config: Config) -> list[int]:
-    """When the certificates in use were written."""
     names = "apiserver", "kubelet-client", "front-proxy-client"
     return [(config.paths.pki / f"{name}.crt").stat().st_mtime_ns for name in names]
 

@@ -44,7 +44,7 @@ def check_log_path(config: Config, before: Config | None) -> None:
 
 
 def _is_in_use(config: Config, path: Path) -> bool:
-    """Whether events would damage a file that the settings name, or one of the cluster."""
+    """Whether the path is one of the cluster's files, or one that another setting names."""
     paths = config.paths
     named = [getattr(config, each.field) for each in HOST if each.type == "path" and each.field != "audit_log_path"]
     own = (paths.config, paths.config_copy, paths.group)
@@ -54,7 +54,7 @@ def _is_in_use(config: Config, path: Path) -> bool:
 
 
 def options(config: Config) -> AuditOptions | None:
-    """For the API server. Raises Refusal."""
+    """The API server's audit options; None without a policy. Raises Refusal."""
     from knarr.apiserver.audit import AuditOptions
     from knarr.apiserver.audit.log_file import LogFile
 

@@ -17,7 +17,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import S3, Config
 
 FIELDS: Final = tuple(each.field for each in S3)
-REQUIREMENT: Final = "obstore>=0.12,<0.13"  # that of the extra `s3` in pyproject.toml
+REQUIREMENT: Final = "obstore>=0.12,<0.13"  # The same as for the extra `s3` in pyproject.toml.
 DEFAULT_REGION: Final = "us-east-1"
 KEY_NAMES: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
 FILE_BYTES_MAX: Final = 1 << 20
@@ -27,10 +27,8 @@ ENDPOINT: Final = (
 
 
 class Url(NamedTuple):
-    """key: of an object, or a prefix without its last slash; "" for the whole bucket."""
-
     bucket: str
-    key: str
+    key: str  # An object's key, or a prefix without its last slash; "" for the whole bucket.
 
     def __str__(self) -> str:
         return f"s3://{self.bucket}/{self.key}".rstrip("/")
@@ -45,14 +43,14 @@ class Url(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How to reach a server. endpoint: "" for AWS. token: "" unless the keys are temporary. ca: PEM, or empty."""
+    """The address and the credentials of an S3 server."""
 
-    endpoint: str
+    endpoint: str  # Empty for AWS.
     region: str
     key_id: str = field(repr=False)
     secret: str = field(repr=False)
-    token: str = field(repr=False)
-    ca: bytes = field(repr=False)
+    token: str = field(repr=False)  # Empty unless the keys are temporary.
+    ca: bytes = field(repr=False)  # In PEM format, or empty.
 
 
 def is_url(location: str | None) -> bool:
@@ -100,7 +98,7 @@ def require_library() -> None:
 
 
 def access(values: Mapping[str, Any]) -> Access:
-    """values: the flags by field. AWS's variables count only without a credentials file. Raises Refusal."""
+    """Read the S3 settings. AWS's variables count only without a credentials file. Raises Refusal."""
     endpoint, region, credentials, ca = (values.get(name) or "" for name in FIELDS)
     if credentials:
         source, keys = credentials, _keys_in(credentials)
@@ -122,7 +120,7 @@ def access(values: Mapping[str, Any]) -> Access:
 
 
 def _keys_in(path: str) -> list[str]:
-    """Those of the profile `default`, or of the only one."""
+    """The keys of the profile `default`, or of the only profile."""
     import configparser
 
     flag, parser = "--snapshot-s3-credentials", configparser.ConfigParser(interpolation=None)

@@ -71,8 +71,8 @@ def require_free(path: Path, count: int) -> None:
 
 
 def require_key_apart(config: Config, uploading: bool = False) -> None:
-    """Whoever has moved the key of Secrets out of the data directory must not find it in a backup there, nor in the
-    draft of an upload. Raises Refusal."""
+    """Raises Refusal if the key of Secrets is kept outside the data directory, and an unencrypted backup or the draft
+    of an upload would copy it there."""
     key, data_dir = config.encryption_provider_config, config.paths.data_dir.resolve()
     moved = key is not None and not Path(key).resolve().is_relative_to(data_dir)
     if moved and not config.snapshot_recipients and (uploading or directory(config).resolve().is_relative_to(data_dir)):

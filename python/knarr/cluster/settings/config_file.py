@@ -28,7 +28,7 @@ BYTES_MAX = 1 << 20
 KEYS = {each.key: each for each in (declarations.DATA_DIR, *declarations.JOIN, *declarations.HOST)}
 SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
-# what k3s and kubelet call some settings, where the most similar key would be a wrong suggestion
+# The names of some settings in k3s and kubelet. For these, the most similar key would be a wrong suggestion.
 OTHER_NAMES = {
     "node-label": "labels",
     "node-labels": "labels",
@@ -61,7 +61,7 @@ def default_path() -> str | None:
 
 
 def read(path: str, only: Setting | None = None) -> ConfigFile:
-    """Read a file. only: skip all other settings, valid or not. Raises Refusal."""
+    """Read a file. With `only`, all other settings are skipped, even invalid ones. Raises Refusal."""
     found = ConfigFile(path)
     for key_node, node in entries(path):
         with locating(path, key_node):
@@ -166,7 +166,7 @@ def nearest(key: str, cutoff: float = 0.7) -> str | None:
 
 
 def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
-    """The value that the flag would have. directory: what relative paths start from."""
+    """The value that the flag would have. Relative paths start from `directory`."""
     if setting.type == "list":
         return tuple(items_of(setting, node))
     if setting.type == "endpoint" and (node.text or node.items or node.entries) and not is_null(node):

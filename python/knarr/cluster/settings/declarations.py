@@ -355,7 +355,7 @@ class Config:
 
     @property
     def docker_endpoint(self) -> str | None:
-        """That of the Docker Engine, "" for its usual one; None for other runtimes."""
+        """Docker Engine's socket: "" for the default one, None for other runtimes."""
         return (self.docker or "") if self.runtime == "docker" else None
 
     @property
@@ -375,8 +375,7 @@ class Config:
 
     @property
     def forwarder_host(self) -> str:
-        """The address of this host's forwarder to the masters. It is on loopback; several hosts on one machine must
-        share that."""
+        """The loopback address of the forwarder to the masters. Hosts that share a machine each use their own."""
         return self.node_ip if ipaddress.ip_address(self.node_ip).is_loopback else "127.0.0.1"
 
     @property

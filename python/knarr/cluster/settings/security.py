@@ -64,7 +64,7 @@ def shared(config: Config) -> dict[str, Any]:
 
 
 def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
-    """What masters compare, by key. It reveals no credentials. values: from `shared`."""
+    """Digests of `shared_settings` by key, which masters can compare without revealing credentials."""
     if not values:
         return {}
     import hashlib  # loads OpenSSL
@@ -83,8 +83,8 @@ def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[s
 
 
 def inherited(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """What a joining master lacks: values by field, and files by their path in the data directory. cluster: from
-    `shared`. Raises Refusal if the host was given other settings, or does not know one."""
+    """The values (by field) and the files (by relative path) that a joining master inherits from the cluster's
+    `shared_settings`. Raises Refusal if the host was given other settings, or does not know one."""
     own = shared(config)
     known = {each.key: each for each in SECURITY}
     values: dict[str, Any] = {}

@@ -27,13 +27,13 @@ def own_bytes(config: Config) -> int:
 
 
 def default_bytes(memory_bytes: int) -> int:
-    """In whole MiB."""
+    """The default quota for a host's memory, rounded down to whole MiB."""
     share = (memory_bytes - BASE_MEMORY_BYTES) // MEMORY_PER_BYTE // MIB * MIB
     return min(max(share, DEFAULT_BYTES_MIN), DEFAULT_BYTES_MAX)
 
 
 def lines(cluster: Mapping[str, Any]) -> list[str]:
-    """cluster: the response to GET /knarr/v1/members. A server of an earlier release reports no quota."""
+    """The status line for a response to GET /knarr/v1/members. An earlier release reports no quota."""
     if not (quota := cluster.get("quota")):
         return []
     share = quota["used_bytes"] / quota["quota_bytes"]
@@ -43,7 +43,7 @@ def lines(cluster: Mapping[str, Any]) -> list[str]:
 
 
 def problem(cluster: Mapping[str, Any]) -> Refusal | None:
-    """Only a full store is one."""
+    """Reports a full store."""
     quota = cluster.get("quota")
     if not quota or quota["used_bytes"] < quota["quota_bytes"]:
         return None

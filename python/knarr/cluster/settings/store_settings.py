@@ -28,7 +28,7 @@ def members(config: Config) -> list[str]:
 
 
 def refuse_move(directory: str, known: Mapping[str, Any], given: Mapping[str, Any]) -> None:
-    """Other flags do not move existing data. Raises Refusal. known: the saved settings; empty for a new cluster."""
+    """Raises Refusal if --store would switch a cluster's kind of store. `known` has the saved settings, if any."""
     store = given.get("store")
     if not known or store is None or known.get("role") == "node":
         return
@@ -88,7 +88,7 @@ def refuse(config: Config) -> None:
     if not config.store or not config.master:
         return
 
-    # a cluster without certificates is new, so nothing can be its data
+    # A new cluster has no id yet, so it owns no data in etcd.
     asked = connection(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
 
     def ask() -> None:
@@ -106,7 +106,7 @@ HINT = "check --store, --store-ca, --store-cert, --store-key and --store-prefix"
 
 
 def told(config: Config) -> dict[str, Any]:
-    """What a master that joins is told: the settings, and the contents of the files. Raises OSError."""
+    """The etcd settings and file contents that a joining master inherits. Raises OSError."""
     if not config.store:
         return {}
     files = {}

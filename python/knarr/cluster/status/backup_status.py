@@ -20,7 +20,7 @@ BUCKET_SECONDS_MAX: Final = 5
 
 
 def status(config: Config) -> dict[str, Any] | None:
-    """None on a node."""
+    """The state of this master's backups; None on a node."""
     if not config.master:
         return None
     state, now, server = backup_state.read(config), time.time(), role_of(config, "server")
@@ -55,7 +55,7 @@ def _obstacle(config: Config, state: State) -> Refusal | None:
     directory = backup_settings.directory(config)
     found: list[Refusal | None] = []
 
-    def look() -> None:
+    def inspect() -> None:
         last = state.backups[-1] if state.backups else None
         try:
             backup_settings.require_key_apart(config)
@@ -68,7 +68,7 @@ def _obstacle(config: Config, state: State) -> Refusal | None:
             refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, directory)
             found.append(Refusal(f"no backup can be made: {refusal.message}", refusal.hint))
 
-    thread = threading.Thread(target=look, daemon=True)
+    thread = threading.Thread(target=inspect, daemon=True)
     thread.start()
     thread.join(DIRECTORY_SECONDS_MAX)
     return found[0] if found else Refusal(f"no backup can be made: {directory} does not respond", "check its mount")

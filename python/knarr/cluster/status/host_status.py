@@ -87,7 +87,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
 
 
 def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
-    """The problems that show as other failures, the most basic first."""
+    """The problems that cause other failures, the most basic first."""
     yield _address_problem(config, is_running)
     yield _space_problem(config)
     yield master_status.clock_problem(config)
@@ -193,7 +193,7 @@ def _node_problem(found: dict[str, Any]) -> Refusal | None:
 
 
 def _silent_members(found: dict[str, Any]) -> Refusal | None:
-    """Masters whose API responds, but from which this leader does not hear."""
+    """Reports masters whose API responds, but which send this leader no Raft messages."""
     lost = [each["name"] for each in found["members"] if not each["heard"] and found["cluster"]["standing"]["leads"]]
     return Refusal(f"{', '.join(lost)} does not respond", "run `knarr check` there") if lost else None
 
@@ -229,7 +229,7 @@ def described(process: Process | None, restarts: int) -> dict[str, Any]:
 
 
 def _expiry_dates(config: Config) -> dict[str, str]:
-    """Of the certificates that can be read, the earliest first."""
+    """The expiry dates of the readable certificates, the earliest first."""
     dates = {}
     for path in sorted(config.paths.pki.glob("*.crt")):
         with suppress(Refusal, OSError):

@@ -16,8 +16,8 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 
 PATH: Final = "/knarr/v1/masters"
-CLOCK_SECONDS_MAX: Final = 60.0  # as at a join
-CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # longer than a master is asked for its group, so that a slow one shows here
+CLOCK_SECONDS_MAX: Final = 60.0  # A join has the same limit.
+CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # Longer than the timeout of `peers.probe`, so that it finds slow masters.
 SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
 
 
@@ -28,14 +28,14 @@ def status(config: Config, members: Sequence[dict[str, Any]]) -> list[dict[str, 
         several = members if len(members) > 1 else ()
         listed = [{"name": each["name"], "address": masters.api_address(each["address"])} for each in several]
 
-    def asked(master: dict[str, str]) -> dict[str, str]:
+    def probe(master: dict[str, str]) -> dict[str, str]:
         is_own = config.master and master["name"] == config.node_name
         return master | {
             "problem": "" if is_own else admin_client.probe_master(config, master["address"], "/readyz")[1]
         }
 
     with ThreadPoolExecutor(len(listed) or 1) as pool:
-        return list(pool.map(asked, listed))
+        return list(pool.map(probe, listed))
 
 
 def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
@@ -50,7 +50,7 @@ def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
 
 
 def group_problem(config: Config) -> Refusal | None:
-    """On a node: whether all masters that respond are of groups that it does not use."""
+    """Reports a node that reaches only masters of earlier groups."""
     record = None if config.master else group_record.read(config)
     found = peers.ask(config, masters.known(config)) if record else []
     if record is None or not found or any(record.group.admits(each.group) for each in found):
@@ -62,15 +62,15 @@ def group_problem(config: Config) -> Refusal | None:
 
 
 def clock_problem(config: Config) -> Refusal | None:
-    """A difference between this host's clock and those of all other masters that respond. If one agrees, the others
-    report their own clocks."""
+    """Reports a clock that differs from those of all other masters that respond. If one agrees, the wrong clock is
+    another host's."""
     others = [each for each in masters.known(config) if not config.master or f"https://{each}" != config.server_url]
     return _clock_problem(config, _clock_differences(others).values())
 
 
 def refuse_unverified(config: Config, asked: Iterable[str], found: Iterable[peers.Peer]) -> None:
-    """Before a new group is founded: raises Refusal if a master runs that was asked and not found. It is slow, or this
-    host cannot verify its certificate, and it may well be working."""
+    """Raises Refusal if a master failed the probe but accepts connections. It is slow or its certificate is not
+    trusted, so it may still work, and no new group must be founded."""
     differences = _clock_differences(sorted(set(asked) - {each.address for each in found}))
     if differences:
         message = f"a master runs at {', '.join(differences)}, but is too slow or has a certificate that is not trusted"
@@ -81,10 +81,10 @@ def refuse_unverified(config: Config, asked: Iterable[str], found: Iterable[peer
 def _clock_differences(addresses: Sequence[str]) -> dict[str, float]:
     """For each master that responds: how many seconds this host's clock is ahead."""
 
-    async def ask_all() -> list[float | None]:
+    async def probe_all() -> list[float | None]:
         return await asyncio.gather(*map(_seconds_ahead, addresses))
 
-    answers = zip(addresses, asyncio.run(ask_all()), strict=True)
+    answers = zip(addresses, asyncio.run(probe_all()), strict=True)
     return {address: seconds for address, seconds in answers if seconds is not None}
 
 
@@ -97,7 +97,7 @@ def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | No
 
 
 async def _seconds_ahead(address: str) -> float | None:
-    """With a wrong clock no certificate can be verified, so this sends no credentials and serves only a message."""
+    """A wrong clock breaks certificate checks, so this skips them. It sends no credentials, and only feeds a hint."""
     try:
         theirs = await server_time(Connection((f"https://{address}",), insecure=True), CLOCK_RESPONSE_SECONDS_MAX)
     except (OSError, EOFError, ValueError):

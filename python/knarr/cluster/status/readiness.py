@@ -15,7 +15,7 @@ from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
 
-STALL_SECONDS_MAX = 120.0  # for each step; more than the supervisor allows the server, so that its reason arrives first
+STALL_SECONDS_MAX = 120.0  # For each step. It exceeds the supervisor's limit, so that its error arrives first.
 REJECTION_CHECK_SECONDS = 3.0
 
 
@@ -46,7 +46,7 @@ def await_ready(
     def node() -> str:
         nonlocal checked_at
         if cause := next(filter(None, map(starting, config.processes)), ""):
-            if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # then the agent would wait for ever
+            if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # A rejected agent would wait forever.
                 _refuse_if_shut_out(config)
                 checked_at = time.monotonic()
             return cause

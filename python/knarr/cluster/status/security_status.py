@@ -19,7 +19,7 @@ SECONDS_MAX: Final = 2.0  # a master that is gone must not hold up the status fo
 
 
 def compare(config: Config, members: Sequence[dict[str, Any]]) -> dict[str, Any]:
-    """differences: the keys that differ, by master. notCompared: the masters that did not respond."""
+    """The keys that differ on each master, and the masters that did not respond."""
     if len(members) < 2:
         return {"differences": {}, "notCompared": []}
     with ThreadPoolExecutor(len(members)) as pool:

@@ -16,13 +16,13 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
 
 UP = "up"
-TAIL_BYTES = 1 << 16  # more than a backtrace
-# what Rust prints after the message of a panic or of a failed allocation
+TAIL_BYTES = 1 << 16  # This is longer than a backtrace.
+# Rust prints these lines after the message of a panic or a failed allocation.
 BACKTRACE = re.compile(r"note: .*RUST_BACKTRACE|stack backtrace:|skipping backtrace printing|\s+\d+: |\s+at \S|\s*$")
 
 
 def saved_refusals(config: Config) -> dict[str, Refusal]:
-    """By role, or UP. Empty if the file is damaged."""
+    """The refusals by role name or UP; none if the file is damaged."""
     try:
         entries = json.loads(_path(config).read_bytes())
         return {name: Refusal(str(message), str(hint)) for name, (message, hint) in entries.items()}
@@ -31,7 +31,7 @@ def saved_refusals(config: Config) -> dict[str, Refusal]:
 
 
 def save_refusal(config: Config, name: str, refusal: Refusal) -> None:
-    """name: a role, or UP, whose refusal replaces all earlier ones."""
+    """Save the refusal of a role or of UP. That of UP replaces all earlier ones."""
     _write(config, ({} if name == UP else saved_refusals(config)) | {name: refusal})
 
 

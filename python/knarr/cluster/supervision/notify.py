@@ -35,7 +35,6 @@ def awaited() -> bool:
 
 
 def ready() -> None:
-    """This role serves."""
     send({"ready": True, "version": str(BUILD)})
 
 

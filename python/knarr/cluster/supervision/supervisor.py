@@ -60,22 +60,20 @@ log = logging.getLogger("knarr.supervisor")
 
 @dataclass(slots=True)
 class Role:
-    """One role and its state. notify: the read end of its pipe while it starts. deadline: for that start."""
-
     name: str
     process: Process | None = None
     pidfd: int | None = None
-    notify: int | None = None
+    notify: int | None = None  # The read end of its pipe, while it starts.
     child: subprocess.Popen[bytes] | None = None
     ready: bool = False
     refused: bool = False
-    deadline: Deadline | None = None
+    deadline: Deadline | None = None  # The deadline of its start.
     started_at: float = 0.0
     restart_at: float = 0.0
     backoff: float = BACKOFF_SECONDS_MIN
     restarts: int = 0
     version: str = ""
-    said: bytes = field(default=b"", repr=False)
+    received: bytes = field(default=b"", repr=False)
 
 
 class Supervisor:
@@ -178,7 +176,7 @@ class Supervisor:
             log.warning("pods may not get their grace period at shutdown", extra={"error": str(cause)})
 
     def start_in_order(self) -> None:
-        """The others need the server, so they are held until it serves."""
+        """Start all roles, but hold the others until the server is ready."""
         server = self.roles.get("server")
         self.holding = server is not None and not server.ready
         for role in self.roles.values():
@@ -261,7 +259,7 @@ class Supervisor:
         os.set_blocking(reader, False)
         role.process = Process.of(role.child.pid)
         role.pidfd = role.process.open() if role.process else None
-        role.notify, role.said, role.ready, role.refused = reader, b"", False, False
+        role.notify, role.received, role.ready, role.refused = reader, b"", False, False
         role.started_at = time.monotonic()
         if not is_held:
             self.begin_deadline(role)
@@ -329,7 +327,7 @@ class Supervisor:
         if role.name == "server" and not self.announced:
             self.failed(role, Refusal(message, f"see {log_file}"))
         log.warning("a role's start has stalled", extra={"role": role.name, "error": message})
-        failures.forget_refusal(self.config, role.name)  # it has come further than that
+        failures.forget_refusal(self.config, role.name)  # The earlier failure no longer applies.
         self.begin_deadline(role)
 
     def renew(self) -> None:
@@ -354,7 +352,7 @@ class Supervisor:
             self.renewal_failed(str(cause))
 
     def renewal_failed(self, error: str) -> None:
-        """The agent shows the count in its metrics."""
+        """Log and count a failure. The agent exports the count as a metric."""
         log.warning("the check of the certificates failed, and will be repeated", extra={"error": error})
         self.renewal_failures += 1
         with suppress(OSError):  # the disk may be full
@@ -382,16 +380,16 @@ class Supervisor:
         if role.notify is None:
             return
         try:
-            said = os.read(role.notify, 65536)
+            received = os.read(role.notify, 65536)
         except BlockingIOError:
             return
-        role.said += said
-        if said and b"\n" not in role.said:
+        role.received += received
+        if received and b"\n" not in role.received:
             return
         os.close(role.notify)
         role.notify = None
         try:
-            message = json.loads(role.said or b"{}")
+            message = json.loads(role.received or b"{}")
         except ValueError:
             message = {}
         if message.get("refused"):
@@ -456,7 +454,7 @@ class Supervisor:
             self.lock = None
 
     def stop_roles(self) -> None:
-        """The server last, because the others still send it requests when they stop."""
+        """Stop the server last, because the others still send it requests while they stop."""
         for name, role in reversed(self.roles.items()):
             if role.process is not None:
                 role.process.end(STOP_SECONDS_MAX[name])

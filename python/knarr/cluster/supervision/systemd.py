@@ -1,4 +1,4 @@
-"""What knarr asks of systemd, through systemctl. For root that needs neither D-Bus nor logind.
+"""Controls systemd through systemctl. For root that needs neither D-Bus nor logind.
 
 On a host without systemd, there is no unit and never a shutdown.
 """
@@ -44,7 +44,7 @@ class Unit:
         _systemctl("stop", self.name)
 
     def set_enabled(self, enabled: bool) -> bool:
-        """Say whether it starts at boot. Returns whether that is a change."""
+        """Enable or disable the start at boot. Returns whether that changed anything."""
         if (self.show("UnitFileState") == "enabled") == enabled:
             return False
         _systemctl("enable" if enabled else "disable", self.name)
