@@ -51,7 +51,7 @@ def config(server: S3Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) ->
     made.save()
     for name in snapshot_file.KEYS:
         write_private(made.paths.data_dir / name, name.encode())
-    monkeypatch.setattr(snapshots, "saved_store", kills.saving(tmp_path / "file"))
+    monkeypatch.setattr(snapshots, "save_store", kills.saving(tmp_path / "file"))
     return made
 
 
@@ -73,7 +73,7 @@ def test_retention_deletes_only_its_own_old_backups(server: S3Server, config: Co
 def test_the_status_says_when_the_last_backup_is_gone(server: S3Server, config: Config) -> None:
     made = backups.make(config)
     assert f"{made.path} (next in" in backup_status.lines(backup_status.status(config))[0]
-    assert backup_state.newest(config) == made.path
+    assert backup_state.newest_path(config) == made.path
     server.store.delete(key_of(made))
     assert "GONE" in backup_status.lines(backup_status.status(config))[0]
 
@@ -153,7 +153,7 @@ def test_a_file_of_several_parts_comes_back_whole_and_private(server: S3Server, 
     content, url = os.urandom(2 * backup_s3.PART_BYTES + 1), f"s3://{BUCKET}/größe 100%/a+b#c"
     (tmp_path / "large").write_bytes(content)
     backup_s3.Bucket(BUCKET, server.settings).upload(tmp_path / "large", parse(url))
-    assert [each.path for each in backup_locations.listing(str(parse(url).parent), server.settings)] == [url]
+    assert [each.path for each in backup_locations.list_backups(str(parse(url).parent), server.settings)] == [url]
     with backup_locations.local_file(url, server.settings) as file:
         assert file.read_bytes() == content and file.stat().st_mode & 0o777 == 0o600
 
@@ -164,9 +164,9 @@ def test_variables_give_the_keys_but_never_override_the_settings(
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEY_ID)
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", SECRET)
     monkeypatch.setenv("AWS_ENDPOINT_URL_S3", f"http://{ADDRESS}:{free_port(ADDRESS)}")
-    assert backup_locations.listing(f"s3://{BUCKET}/empty", {"snapshot_s3_endpoint": server.plain_endpoint}) == []
+    assert backup_locations.list_backups(f"s3://{BUCKET}/empty", {"snapshot_s3_endpoint": server.plain_endpoint}) == []
     monkeypatch.setenv("AWS_SESSION_TOKEN", "of-other-keys")
-    assert backup_locations.listing(f"s3://{BUCKET}/empty", server.settings) == []
+    assert backup_locations.list_backups(f"s3://{BUCKET}/empty", server.settings) == []
 
 
 def test_a_master_backs_up_to_s3_and_a_new_host_restores_it(server: S3Server, tmp_path: Path) -> None:

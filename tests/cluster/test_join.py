@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from knarr.cluster.hosts.join_request import told
+from knarr.cluster.hosts.join_request import request_join
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import key_hash, make_key, request
 
@@ -171,7 +171,7 @@ def test_no_host_is_given_a_certificate_for_another_ones_address(master: Cluster
     asked = {"name": "thief", "address": address, "requests": requests}
     authority = (master.data_dir / "pki" / "ca.crt").read_text()
     with pytest.raises(Refusal, match=f"{address} is the address of node victim"):
-        told(f"https://{ADDRESS}:{master.port}", authority, token(master), asked)
+        request_join(f"https://{ADDRESS}:{master.port}", authority, token(master), asked)
 
 
 def served(address: str, port: int) -> str:

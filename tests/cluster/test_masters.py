@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from knarr.cluster.hosts.join_request import told
+from knarr.cluster.hosts.join_request import request_join
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import make_key, request
 
@@ -143,7 +143,7 @@ def test_no_node_is_given_a_certificate_in_the_name_of_any_master(group: Group) 
         for name, host in ((other.node, other.address), ("thief", other.address), (other.node, address("m9"))):
             wanted = {"name": name, "address": host, "requests": requests}
             with pytest.raises(Refusal, match="belongs to a master"):
-                told(f"https://{asked.address}:{asked.port}", authority, group.told["node_token"], wanted)
+                request_join(f"https://{asked.address}:{asked.port}", authority, group.told["node_token"], wanted)
 
 
 def test_a_file_becomes_the_cluster_again(group: Group, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from knarr.cluster.config import load
-from knarr.cluster.hosts.join_request import told
+from knarr.cluster.hosts.join_request import request_join
 from knarr.cluster.pki import host_certificates, raft_ca
 from knarr.cluster.refusal import Refusal
 
@@ -50,7 +50,7 @@ def test_a_master_without_the_raft_ca_cannot_join(master: Cluster) -> None:
     authority = (master.data_dir / "pki/ca.crt").read_text()
     request = {"name": "older", "address": OTHER, "member": f"{OTHER}:6444"}
     with pytest.raises(Refusal, match="older version of knarr than the masters; upgrade it first"):
-        told(f"https://{ADDRESS}:{master.port}", authority, token, request)
+        request_join(f"https://{ADDRESS}:{master.port}", authority, token, request)
     members = json.loads(run(KNARR, "member", "list", "-o", "json", "--data-dir", master.data_dir).out)
     assert [each["name"] for each in members] == [master.node]
 

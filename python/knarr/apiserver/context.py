@@ -11,7 +11,7 @@ from knarr.apiserver.audit.backend import Backend
 from knarr.apiserver.encryption.manager import EncryptionManager
 from knarr.apiserver.local import Local
 from knarr.apiserver.quota import SharedQuota
-from knarr.apiserver.usage import Usage
+from knarr.apiserver.usage import UsageCache
 from knarr.kits.objects import Object
 from knarr.logs.settings import LogSettings
 
@@ -24,7 +24,7 @@ class RouteContext(Protocol):
     local: Local
     aggregator: Aggregator
     quota: SharedQuota
-    usage: Usage
+    usage: UsageCache
     encryption: EncryptionManager | None
     scheduler: _core.Scheduler | None
     audit_backends: list[Backend]

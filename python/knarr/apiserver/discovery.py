@@ -20,7 +20,7 @@ from knarr.kits.objects import Object
 Kind = Mapping[str, Any]
 GroupVersion = tuple[str, str]
 
-AGGREGATED = "application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
+AGGREGATED_MEDIA_TYPE = "application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList"
 
 
 class Priority(NamedTuple):
@@ -64,14 +64,14 @@ _VERSION_PRIORITIES: Final = {
 _CUSTOM_PRIORITY: Final = Priority(1000, 100)
 
 
-class Registered(NamedTuple):
+class ApiServiceIndex(NamedTuple):
     """The additions of APIServices to discovery. `remote` has each server's resources, or None if it is down."""
 
     priorities: Mapping[GroupVersion, Priority] = MappingProxyType({})
     remote: Mapping[GroupVersion, list[Object] | None] = MappingProxyType({})
 
 
-_NONE: Final = Registered()
+_NO_API_SERVICES: Final = ApiServiceIndex()
 
 # Paths that exist whatever the kinds are.
 FIXED_PATHS = (
@@ -101,7 +101,7 @@ def default_priority(version: GroupVersion) -> Priority:
     return Priority(_GROUP_PRIORITIES[version[0]], _VERSION_PRIORITIES.get(version, 15))
 
 
-def groups(kinds: Iterable[Kind], registered: Registered = _NONE) -> dict[str, list[str]]:
+def groups(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> dict[str, list[str]]:
     """Named groups in kube-apiserver's order, each with its versions, the preferred one first. The core group is not
     included.
     """
@@ -155,14 +155,14 @@ def _group(group: str, versions: Sequence[str]) -> Object:
     return {"name": group, "versions": listed, "preferredVersion": listed[0]}
 
 
-def paths(kinds: Iterable[Kind], registered: Registered = _NONE) -> Object:
+def paths(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> Object:
     """`/`: the list of paths."""
     listed = groups(kinds, registered)
     versions = [f"/apis/{'/'.join(p for p in (g, v) if p)}" for g, vs in listed.items() for v in ("", *vs)]
     return {"paths": sorted([*FIXED_PATHS, *versions])}
 
 
-def api_group_list(kinds: Iterable[Kind], registered: Registered = _NONE) -> Object:
+def api_group_list(kinds: Iterable[Kind], registered: ApiServiceIndex = _NO_API_SERVICES) -> Object:
     """`/apis`."""
     listed = [_group(group, versions) for group, versions in groups(kinds, registered).items()]
     return {"kind": "APIGroupList", "apiVersion": "v1", "groups": listed}
@@ -171,13 +171,13 @@ def api_group_list(kinds: Iterable[Kind], registered: Registered = _NONE) -> Obj
 _CUSTOM_VERBS: Final = ("delete", "deletecollection", "get", "list", "patch", "create", "update", "watch")
 
 
-def api_group(kinds: Iterable[Kind], group: str, registered: Registered = _NONE) -> Object | None:
+def api_group(kinds: Iterable[Kind], group: str, registered: ApiServiceIndex = _NO_API_SERVICES) -> Object | None:
     """`/apis/GROUP`; None for a group without kinds."""
     versions = groups(kinds, registered).get(group)
     return {"kind": "APIGroup", "apiVersion": "v1", **_group(group, versions)} if versions else None
 
 
-def _of(kinds: Iterable[Kind], group: str, version: str) -> list[Kind]:
+def _kinds_in(kinds: Iterable[Kind], group: str, version: str) -> list[Kind]:
     return sorted((k for k in kinds if (k["group"], k["version"]) == (group, version)), key=lambda k: str(k["plural"]))
 
 
@@ -202,7 +202,7 @@ def _body_of(kind: Kind, sub: Object) -> tuple[str, str, str]:
 def api_resource_list(kinds: Iterable[Kind], group: str, version: str) -> Object | None:
     """`/api/v1` and `/apis/GROUP/VERSION`; None if there are no kinds."""
     resources: list[Object] = []
-    for kind in _of(kinds, group, version):
+    for kind in _kinds_in(kinds, group, version):
         out: Object = {
             "name": kind["plural"],
             "singularName": kind["singular"],
@@ -240,7 +240,7 @@ def _response_kind(group: str, version: str, kind: str) -> Object:
     return {"group": group, "version": version, "kind": kind}
 
 
-def _discovered(kind: Kind) -> Object:
+def _resource_discovery(kind: Kind) -> Object:
     out: Object = {
         "resource": kind["plural"],
         "responseKind": _response_kind("", "", kind["kind"]),
@@ -263,9 +263,9 @@ def _discovered(kind: Kind) -> Object:
     return out | ({"subresources": subs} if subs else {})
 
 
-def _discovered_version(kinds: Sequence[Kind], version: GroupVersion, registered: Registered) -> Object:
+def _version_discovery(kinds: Sequence[Kind], version: GroupVersion, registered: ApiServiceIndex) -> Object:
     if version not in registered.remote:
-        resources = [_discovered(kind) for kind in _of(kinds, *version)]
+        resources = [_resource_discovery(kind) for kind in _kinds_in(kinds, *version)]
     elif (remote := registered.remote[version]) is None:
         return {"version": version[1], "freshness": "Stale"}
     else:
@@ -273,13 +273,15 @@ def _discovered_version(kinds: Sequence[Kind], version: GroupVersion, registered
     return {"version": version[1], "resources": resources, "freshness": "Current"}
 
 
-def aggregated(kinds: Sequence[Kind], core: bool, version: str = "v2", registered: Registered = _NONE) -> Object:
+def aggregated_discovery(
+    kinds: Sequence[Kind], core: bool, version: str = "v2", registered: ApiServiceIndex = _NO_API_SERVICES
+) -> Object:
     """An APIGroupDiscoveryList: of the core group (`/api`) or of all others (`/apis`). version: v2 or v2beta1."""
     listed = {"": ["v1"]} if core else groups(kinds, registered)
     items = [
         {
             "metadata": {"name": group} if group else {},
-            "versions": [_discovered_version(kinds, (group, each), registered) for each in versions],
+            "versions": [_version_discovery(kinds, (group, each), registered) for each in versions],
         }
         for group, versions in listed.items()
     ]

@@ -19,7 +19,7 @@ from knarr.kits.objects import Object
 NAMESPACE: Final = "kube-system"
 KEYS_SECRET: Final = "knarr-keys"
 SECRET_PREFIX: Final = "knarr-host-"
-JOINED: Final = "knarr.dev/joined"  # in a node's `extra`
+JOIN_TIME_KEY: Final = "knarr.dev/joined"  # in a node's `extra`
 REMOVED_MASTER, REMOVED_NODE = "removed-master.", "removed-node."  # prefixes of keys in KEYS_SECRET
 REMOVALS_MAX: Final = 200  # of each of the two; every change is sent to all nodes
 _TRIES_MAX: Final = 20
@@ -31,34 +31,34 @@ def admit(local: Local, name: str, is_master: bool, replaces: bool) -> int:
     """Give a name to a new host, and return the time for its certificates. replaces: whether the name has a Node.
     Raises StatusError."""
     known = _read(local, SECRET_PREFIX + name)
-    valid_from = _later(known)
+    valid_from = _next_valid_from(known)
     if known.get("role") or (replaces and not known):
-        _tell_nodes(local, name, known.get("role", "master") == "master", valid_from)
-    return _set(local, name, valid_from, "master" if is_master else "node")
+        _publish_removal(local, name, known.get("role", "master") == "master", valid_from)
+    return _write_record(local, name, valid_from, "master" if is_master else "node")
 
 
 def revoke(local: Local, name: str, is_master: bool) -> None:
     """Revoke all certificates that were issued for a name so far. Raises StatusError."""
     known = _read(local, SECRET_PREFIX + name)
-    valid_from = _later(known) + 1
-    _tell_nodes(local, name, is_master or known.get("role") == "master", valid_from)
-    _set(local, name, valid_from, "")  # last, because it ends the connection of a host that removes itself
+    valid_from = _next_valid_from(known) + 1
+    _publish_removal(local, name, is_master or known.get("role") == "master", valid_from)
+    _write_record(local, name, valid_from, "")  # last, because it ends the connection of a host that removes itself
 
 
-def _later(known: Data) -> int:
+def _next_valid_from(known: Data) -> int:
     """The current time, but later than the recorded one, because another master's clock may be ahead."""
     before = known.get("valid-from", "")
     return max(int(time.time()), int(before) + 1 if before.isdecimal() else 0)
 
 
-def _set(local: Local, name: str, valid_from: int, role: str) -> int:
+def _write_record(local: Local, name: str, valid_from: int, role: str) -> int:
     def change(known: Data) -> Data:
-        return {"valid-from": str(max(valid_from, _later(known))), "role": role}
+        return {"valid-from": str(max(valid_from, _next_valid_from(known))), "role": role}
 
-    return int(_change(local, SECRET_PREFIX + name, change)["valid-from"])
+    return int(_update_secret(local, SECRET_PREFIX + name, change)["valid-from"])
 
 
-def _tell_nodes(local: Local, name: str, is_master: bool, valid_from: int) -> None:
+def _publish_removal(local: Local, name: str, is_master: bool, valid_from: int) -> None:
     prefix = REMOVED_MASTER if is_master else REMOVED_NODE
 
     def change(known: Data) -> Data:
@@ -66,7 +66,7 @@ def _tell_nodes(local: Local, name: str, is_master: bool, valid_from: int) -> No
         listed = sorted((key for key in data if key.startswith(prefix)), key=data.__getitem__)
         return {key: value for key, value in data.items() if key not in listed[:-REMOVALS_MAX]}
 
-    _change(local, KEYS_SECRET, change)
+    _update_secret(local, KEYS_SECRET, change)
 
 
 def _secret(name: str) -> Object:
@@ -82,7 +82,7 @@ def _read(local: Local, name: str) -> Data:
     return _data(local.get(_secret(name)))
 
 
-def _change(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
+def _update_secret(local: Local, name: str, change: Callable[[Data], Data]) -> Data:
     """Create or update a Secret, and retry after a conflict."""
     for _ in range(_TRIES_MAX):
         found = local.get(_secret(name))

@@ -18,15 +18,15 @@ from knarr.apiserver.bootstrap.objects import publish_client_ca
 from knarr.apiserver.local import Local, fence
 from knarr.apiserver.membership import api_addresses
 from knarr.apiserver.options import Options
-from knarr.apiserver.policies import TypeChecks
+from knarr.apiserver.policies import TypeChecker
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 
 log = logging.getLogger("knarr.apiserver")
 
-_PERIOD: Final = 1.0  # A master that cannot serve leaves the endpoints within 5 seconds.
-_REPAIR: Final = 10.0  # How often changed endpoints are restored, as in kube-apiserver.
+_POLL_SECONDS: Final = 1.0  # A master that cannot serve leaves the endpoints within 5 seconds.
+_REPAIR_SECONDS: Final = 10.0  # How often changed endpoints are restored, as in kube-apiserver.
 _API_SERVICE: Final = {
     "apiVersion": "v1",
     "kind": "Service",
@@ -34,7 +34,7 @@ _API_SERVICE: Final = {
 }
 
 
-class Leading:
+class LeaderTasks:
     """The thread that waits until this master leads, and then does the leader's tasks."""
 
     def __init__(self, store: _core.Store, registry: Registry, quota: SharedQuota) -> None:
@@ -47,7 +47,7 @@ class Leading:
         self._pending: dict[
             Callable[[Local, Options], None], str
         ] = {}  # the writes of this term, each with its last error
-        self._types = TypeChecks(registry)
+        self._types = TypeChecker(registry)
         self._ended = threading.Event()
         self._thread: threading.Thread | None = None
 
@@ -76,7 +76,7 @@ class Leading:
         self._write_pending(local, options)
         masters = self._serving_masters(options)
         members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists only running ones.
-        if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR:
+        if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR_SECONDS:
             bootstrap.publish(local, masters, options.port, members)
             self._published = [*masters, *members]
             self._published_at = time.monotonic()
@@ -113,7 +113,7 @@ class Leading:
         while not self._ended.is_set():
             try:
                 self._quota.reconcile(options.quota)  # Followers do this too.
-                self.reconcile(options, _PERIOD)
+                self.reconcile(options, _POLL_SECONDS)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("a task of the leader failed", extra={"error": str(error)})
-                self._ended.wait(_PERIOD)
+                self._ended.wait(_POLL_SECONDS)

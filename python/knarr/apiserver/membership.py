@@ -11,7 +11,7 @@ from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.errors import Conflict
 from knarr.kits.objects import Object
 
-ASK_SECONDS_MAX = 3.0
+PROBE_SECONDS_MAX = 3.0
 
 
 def api_addresses(members: Iterable[Object]) -> list[str]:
@@ -20,12 +20,12 @@ def api_addresses(members: Iterable[Object]) -> list[str]:
     return [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
 
 
-def working(server: RouteContext, members: list[Object]) -> list[Object]:
+def ready_members(server: RouteContext, members: list[Object]) -> list[Object]:
     """The members that are ready and belong to this server's group."""
     own = server.store.standing()["member"]
     others = [each for each in members if each["id"] != own]
     ca = Path(server.pki_dir or "", "ca.crt").read_bytes() if others else b""
-    answers = _core.ask_masters(ca, api_addresses(others), ASK_SECONDS_MAX) if others else []
+    answers = _core.ask_masters(ca, api_addresses(others), PROBE_SECONDS_MAX) if others else []
     cluster, ready = server.store.members()[0], {own}
     for member, answer in zip(others, answers, strict=True):
         if answer and answer[0] and (answer[1] is None or (answer[1][0][0], answer[1][1]) == (cluster, member["id"])):
@@ -38,18 +38,18 @@ def require_majority_without(server: RouteContext, member: Object) -> None:
     rest = [each for each in server.store.members()[1] if each["voter"] and each["id"] != member["id"]]
     if is_on_etcd(server) or not member["voter"] or not rest:
         return
-    up = working(server, rest)
+    up = ready_members(server, rest)
     if 2 * len(up) <= len(rest):
         down = ", ".join(each["name"] for each in rest if each not in up)
         raise Conflict(f"without {member['name']} the masters would have no majority: first start or remove {down}")
 
 
-def replaced_by(server: RouteContext, name: str) -> Object | None:
+def replaceable_member(server: RouteContext, name: str) -> Object | None:
     """The member that a host with this name would replace, if any. Raises Conflict if that member is healthy."""
     member = next((each for each in server.store.members()[1] if each["name"] == name), None)
     if member is None or is_on_etcd(server):
         return None
-    if working(server, [member]):
+    if ready_members(server, [member]):
         raise Conflict(f"master {name} works, at {api_addresses([member])[0]}")
     require_majority_without(server, member)
     return member

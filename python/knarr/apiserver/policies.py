@@ -31,7 +31,7 @@ _KINDS_MAX: Final = 10  # At most so many kinds are checked for each rule.
 _PREFIX: Final = "#/definitions/"
 
 
-class TypeChecks:
+class TypeChecker:
     """Checks each revision of a policy once."""
 
     def __init__(self, registry: Registry) -> None:
@@ -71,7 +71,8 @@ class TypeChecks:
         """The policy's `expressionWarnings`."""
         schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
         typed = [
-            (name_of(kind), json.dumps(schemas.of(kind)).encode()) for kind in matched(policy, self._registry.kinds)
+            (name_of(kind), json.dumps(schemas.of(kind)).encode())
+            for kind in matching_kinds(policy, self._registry.kinds)
         ]
         if not typed:
             return []
@@ -89,7 +90,7 @@ def name_of(kind: Kind) -> str:
     return f"{kind['group']}/{kind['version']}, Kind={kind['kind']}"
 
 
-def matched(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
+def matching_kinds(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
     """The kinds that the policy's rules name. A rule with a wildcard says nothing about types."""
     found: dict[str, Kind] = {}
     known = list(kinds)

@@ -47,7 +47,7 @@ class SharedQuota:
             return
         records = self._core.published()
         masters = self._masters(records)
-        others = (_parsed(text) for name, text in records.items() if name in masters and name != own.master)
+        others = (_parse_record(text) for name, text in records.items() if name in masters and name != own.master)
         smallest = min([own, *filter(None, others)])
         if smallest.bytes != self._smallest.bytes:
             self._core.set(smallest.bytes)
@@ -55,7 +55,7 @@ class SharedQuota:
         self._smallest = smallest
         standing = self._store.standing()
         try:
-            if standing["serves"] and own.master in masters and _parsed(records.get(own.master, "")) != own:
+            if standing["serves"] and own.master in masters and _parse_record(records.get(own.master, "")) != own:
                 self._core.publish(own.master, json.dumps(asdict(own)))
             for name in records.keys() - masters - {own.master} if standing["leads"] else ():
                 self._core.publish(name, None)
@@ -78,7 +78,7 @@ class SharedQuota:
         return True
 
 
-def _parsed(text: str) -> MasterQuota | None:
+def _parse_record(text: str) -> MasterQuota | None:
     """None for a record that this release cannot read."""
     try:
         record = json.loads(text)

@@ -11,7 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from knarr import _core, codec
 from knarr.apiserver.local import Local
-from knarr.apiserver.usage import CPU, MEMORY
+from knarr.apiserver.usage import CPU_ANNOTATION, MEMORY_ANNOTATION
 
 _NAMESPACE_PAGE: Final = 20
 _CLUSTER_PAGE: Final = 500
@@ -21,7 +21,7 @@ _FIELDS: Final = (
     "metadata.labels",
     "status.initContainerStatuses",
     "status.containerStatuses",
-    *(f"metadata.annotations['{name}']" for name in (CPU, MEMORY)),
+    *(f"metadata.annotations['{name}']" for name in (CPU_ANNOTATION, MEMORY_ANNOTATION)),
 )
 
 
@@ -57,15 +57,15 @@ def _read_page(text: bytes) -> tuple[list[RunningPod], str]:
     version, token = view.page(text)
     view.finish(version)
     rows = view.lens(tuple, _FIELDS)
-    pods = (_if_running(rows.get(namespace, name)) for namespace, name, *_ in sorted(view.lens(tuple, ()).all()))
+    pods = (_parse_row(rows.get(namespace, name)) for namespace, name, *_ in sorted(view.lens(tuple, ()).all()))
     return [pod for pod in pods if pod is not None], token
 
 
-def _if_running(row: Any) -> RunningPod | None:
+def _parse_row(row: Any) -> RunningPod | None:
     namespace, name, _uid, _revision, node, phase, labels, init_statuses, statuses, cpu, memory = row
     if not node or phase != "Running":
         return None
     states = (*(init_statuses or ()), *(statuses or ()))
     containers = [state["name"] for state in states if "running" in (state.get("state") or {})]
-    annotations = {key: value for key, value in ((CPU, cpu), (MEMORY, memory)) if value}
+    annotations = {key: value for key, value in ((CPU_ANNOTATION, cpu), (MEMORY_ANNOTATION, memory)) if value}
     return RunningPod(namespace, name, node, codec.json_dumps(labels), containers, annotations)

@@ -15,17 +15,17 @@ from knarr.admission import configured_plugins
 from knarr.apiserver import audit, routes
 from knarr.apiserver.aggregation import Aggregator
 from knarr.apiserver.context import RouteContext
-from knarr.apiserver.crds.definitions import Definitions
-from knarr.apiserver.encryption.manager import EncryptionManager, key_errors
+from knarr.apiserver.crds.definitions import DefinitionController
+from knarr.apiserver.encryption.manager import EncryptionManager, translate_key_errors
 from knarr.apiserver.health import HealthChecks
 from knarr.apiserver.http import Request, Response, Route, StreamedResponse, User
-from knarr.apiserver.leader_tasks import Leading
+from knarr.apiserver.leader_tasks import LeaderTasks
 from knarr.apiserver.metrics import server_metrics
 from knarr.apiserver.options import NODE_PORTS, Options
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.apiserver.shares import RouteTime, ThreadShares
-from knarr.apiserver.usage import Usage, from_agent
+from knarr.apiserver.usage import UsageCache, fetch_metrics
 from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
 from knarr.files.scheduler_file import configured
@@ -101,9 +101,9 @@ class ApiServer:
         self.encryption = encryption
         self.quota = SharedQuota(store, self.machinery, self.local)
         self.aggregator = Aggregator(registry)
-        self.definitions = Definitions(registry, self.aggregator.look)
-        self.leading = Leading(store, registry, self.quota)
-        self.usage = Usage(lambda node: from_agent(self.pki_dir, node))
+        self.definitions = DefinitionController(registry, self.aggregator.look)
+        self.leading = LeaderTasks(store, registry, self.quota)
+        self.usage = UsageCache(lambda node: fetch_metrics(self.pki_dir, node))
         self.thread_shares = ThreadShares()
         self._route_time = RouteTime()
         self._health = HealthChecks(self.gateway)
@@ -142,7 +142,7 @@ class ApiServer:
         from knarr.api import all_kinds
 
         key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
-        with key_errors():
+        with translate_key_errors():
             key_file.load()  # before the store is touched
         try:
             if options.etcd is not None:
@@ -314,7 +314,7 @@ class ApiServer:
 
         def handle(incoming: Any) -> CoreResponse:
             request = Request(
-                user=_user(incoming.user),
+                user=_convert_user(incoming.user),
                 method=incoming.method,
                 path=incoming.path,
                 params=incoming.params,
@@ -351,7 +351,7 @@ class ApiServer:
     def authenticate(self, token: str, audiences: list[str]) -> tuple[User | None, list[str], str]:
         """Check a ServiceAccount token. Returns (user, matching audiences, "") or (None, [], error)."""
         reviewed = self.gateway.review_token(token, audiences)
-        return (None, [], "invalid bearer token") if reviewed is None else (_user(reviewed[0]), reviewed[1], "")
+        return (None, [], "invalid bearer token") if reviewed is None else (_convert_user(reviewed[0]), reviewed[1], "")
 
     def authorize(self, user: User, attributes: Mapping[str, Any]) -> tuple[bool, str]:
         """Returns (allowed, reason). attributes: verb, and either path or group, resource, subresource, namespace and
@@ -375,5 +375,5 @@ def _token_keys(pki: Path) -> list[bytes]:
     return [block.encode() for block in blocks(path.read_text())] if path.exists() else []
 
 
-def _user(user: _core.User) -> User:
+def _convert_user(user: _core.User) -> User:
     return User(user.name, user.uid, tuple(user.groups), {key: tuple(values) for key, values in user.extra.items()})

@@ -30,18 +30,18 @@ if TYPE_CHECKING:
 
 Container = tuple[str, str, str]  # Namespace, pod and name; all are empty for the node itself.
 
-CPU: Final = "knarr.dev/cpu"
-MEMORY: Final = "knarr.dev/memory"
-_HOLLOW: Final = {CPU: "1m", MEMORY: "8Mi"}
-_FRESH: Final = 10.0
-_RECENT: Final = 60.0  # The longest window of a CPU average.
+CPU_ANNOTATION: Final = "knarr.dev/cpu"
+MEMORY_ANNOTATION: Final = "knarr.dev/memory"
+_HOLLOW_DEFAULTS: Final = {CPU_ANNOTATION: "1m", MEMORY_ANNOTATION: "8Mi"}
+_CACHE_SECONDS: Final = 10.0
+_AVERAGE_SECONDS_MAX: Final = 60.0  # The longest window of a CPU average.
 _WINDOW_MAX: Final = 86400.0  # Readings that are more seconds apart come from a clock that was reset.
-_APART: Final = 1.0  # The delay before a second sample, if there is no earlier one.
+_SAMPLE_GAP_SECONDS: Final = 1.0  # The delay before a second sample, if there is no earlier one.
 _TIMEOUT: Final = 5.0  # seconds
-_AT_ONCE: Final = 32
+_PARALLEL_READS: Final = 32
 _BATCH: Final = 512  # nodes whose first and second samples are taken together
 _READS_PER_SECOND: Final = 100  # with more nodes than this allows, metrics stay fresh for longer
-_WAIT: Final = 15.0  # How long a request waits for nodes without metrics.
+_WAIT_SECONDS: Final = 15.0  # How long a request waits for nodes without metrics.
 _PORT: Final = 10250
 _VALUE_MAX: Final = 2**63
 _NODE: Final = ("", "", "")
@@ -60,7 +60,7 @@ class Sample(NamedTuple):
     measured: dict[Container, float]  # When the node read each CPU counter, by its own clock.
 
 
-class Use(NamedTuple):
+class ResourceUsage(NamedTuple):
     cpu: int  # In nanocores.
     memory: int  # In bytes.
 
@@ -72,10 +72,10 @@ class Window(NamedTuple):
     end: float
 
 
-class Figures(NamedTuple):
+class NodeUsage(NamedTuple):
     """The average usage of a node's containers and of the node itself."""
 
-    used: Mapping[Container, Use]
+    used: Mapping[Container, ResourceUsage]
     windows: Mapping[Container, Window]
 
     def window(self, containers: Sequence[Container] = (_NODE,)) -> Window:
@@ -84,11 +84,11 @@ class Figures(NamedTuple):
         return Window(min(each.start for each in windows), max(each.end for each in windows))
 
     @property
-    def node(self) -> Use | None:
+    def node(self) -> ResourceUsage | None:
         return self.used.get(_NODE)
 
 
-def read(text: str, at: float) -> Sample:
+def parse_sample(text: str, at: float) -> Sample:
     """Parse the needed metrics from Prometheus' text format. Invalid lines are skipped: a response has the metrics of
     many nodes, and one of them must not make it fail."""
     sample = Sample(at, {}, {}, {})
@@ -109,7 +109,7 @@ def read(text: str, at: float) -> Sample:
     return sample
 
 
-def between(before: Sample, after: Sample) -> Figures:
+def usage_between(before: Sample, after: Sample) -> NodeUsage:
     """The usage between two samples. Containers that started or restarted in between are left out, and so are
     those without a new reading."""
     used, windows = {}, {}
@@ -117,16 +117,16 @@ def between(before: Sample, after: Sample) -> Figures:
         spent = cpu - before.cpu.get(who, float("inf"))
         seconds = after.measured[who] - before.measured.get(who, float("inf"))
         if spent >= 0 and 0 < seconds < _WINDOW_MAX and who in after.memory:
-            used[who] = Use(int(spent / seconds * 1e9), int(after.memory[who]))
+            used[who] = ResourceUsage(int(spent / seconds * 1e9), int(after.memory[who]))
             windows[who] = Window(before.measured[who], after.measured[who])
-    return Figures(used, windows)
+    return NodeUsage(used, windows)
 
 
 def _in_background(work: Callable[[], None]) -> None:
     threading.Thread(target=work, name="node-metrics", daemon=True).start()
 
 
-class Usage:
+class UsageCache:
     """The latest usage of all nodes. `fetch` returns a node's metrics as text, or raises OSError."""
 
     def __init__(self, fetch: Callable[[Object], str], sleep: Callable[[float], None] = time.sleep) -> None:
@@ -136,32 +136,34 @@ class Usage:
         self._reading: set[str] = set()
         self._silent: dict[str, float] = {}  # when each last failed to respond
         self._changed = threading.Condition()
-        self._fresh, self._recent = _FRESH, _RECENT
+        self._fresh, self._recent = _CACHE_SECONDS, _AVERAGE_SECONDS_MAX
 
-    def of(self, nodes: Iterable[Object]) -> dict[str, Figures]:
+    def of(self, nodes: Iterable[Object]) -> dict[str, NodeUsage]:
         """The usage by node name. Nodes that do not respond in time are omitted."""
         wanted = {node["metadata"]["name"]: node for node in nodes}
         with self._changed:
-            self._fresh = max(_FRESH, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
-            self._recent = max(_RECENT, 3 * self._fresh)
+            self._fresh = max(_CACHE_SECONDS, max(len(wanted), len(self._samples)) / _READS_PER_SECOND)
+            self._recent = max(_AVERAGE_SECONDS_MAX, 3 * self._fresh)
             now = time.monotonic()
             self._silent = {name: at for name, at in self._silent.items() if now - at < self._recent}
             just_failed = {name for name, at in self._silent.items() if now - at < self._fresh}
             idle = wanted.keys() - self._reading - just_failed  # concurrent requests share one sample
-            stale = {name: wanted[name] for name in idle if not self._good(name, self._fresh)}
+            stale = {name: wanted[name] for name in idle if not self._has_samples_within(name, self._fresh)}
             self._reading.update(stale)
-            later = {name: node for name, node in stale.items() if len(stale) > _AT_ONCE or name in self._silent}
+            later = {name: node for name, node in stale.items() if len(stale) > _PARALLEL_READS or name in self._silent}
         if later:
             _in_background(partial(self._refresh, later))
         if awaited := {name: node for name, node in stale.items() if name not in later}:
             self._refresh(awaited)
         with self._changed:
-            missing = {name for name in wanted.keys() - self._silent.keys() if not self._good(name, self._recent)}
-            self._changed.wait_for(lambda: missing.isdisjoint(self._reading), _WAIT)
-            pairs = {name: self._samples[name] for name in wanted if self._good(name, self._recent)}
-        return {name: between(before, after) for name, (before, after) in pairs.items() if before is not None}
+            missing = {
+                name for name in wanted.keys() - self._silent.keys() if not self._has_samples_within(name, self._recent)
+            }
+            self._changed.wait_for(lambda: missing.isdisjoint(self._reading), _WAIT_SECONDS)
+            pairs = {name: self._samples[name] for name in wanted if self._has_samples_within(name, self._recent)}
+        return {name: usage_between(before, after) for name, (before, after) in pairs.items() if before is not None}
 
-    def _good(self, name: str, seconds: float) -> bool:
+    def _has_samples_within(self, name: str, seconds: float) -> bool:
         before, after = self._samples.get(name, (None, None))
         return before is not None and after is not None and time.monotonic() - after.at < seconds
 
@@ -169,9 +171,9 @@ class Usage:
         names = list(nodes)
         try:
             while batch := names[:_BATCH]:
-                if alone := self._ask({name: nodes[name] for name in batch}):
-                    self._sleep(_APART)
-                    self._ask(alone)
+                if alone := self._sample_nodes({name: nodes[name] for name in batch}):
+                    self._sleep(_SAMPLE_GAP_SECONDS)
+                    self._sample_nodes(alone)
                 del names[:_BATCH]
                 self._release(batch)
         finally:
@@ -184,9 +186,9 @@ class Usage:
             self._samples = {name: pair for name, pair in self._samples.items() if pair[1].at > oldest}
             self._changed.notify_all()
 
-    def _ask(self, nodes: dict[str, Object]) -> dict[str, Object]:
+    def _sample_nodes(self, nodes: dict[str, Object]) -> dict[str, Object]:
         """Take a sample of each node. Returns those that have no earlier one."""
-        with ThreadPoolExecutor(min(_AT_ONCE, len(nodes))) as threads:
+        with ThreadPoolExecutor(min(_PARALLEL_READS, len(nodes))) as threads:
             samples = dict(zip(nodes, threads.map(self._sample, nodes.values()), strict=True))
         with self._changed:
             for name, sample in samples.items():
@@ -201,7 +203,7 @@ class Usage:
 
     def _sample(self, node: Object) -> Sample | None:
         try:
-            return read(self._fetch(node), time.monotonic())
+            return parse_sample(self._fetch(node), time.monotonic())
         except OSError:
             return None
 
@@ -225,7 +227,7 @@ def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
     return context
 
 
-def from_agent(pki_dir: str | None, node: Object) -> str:
+def fetch_metrics(pki_dir: str | None, node: Object) -> str:
     """Read a node's metrics. Raises OSError."""
     import http.client  # Imported late, because it takes megabytes with ssl and email.
 
@@ -249,13 +251,13 @@ def is_hollow(node: Object) -> bool:
     return not version or version.startswith("hollow:")  # The nodes of load tests name no runtime.
 
 
-def hollow(annotations: Mapping[str, str]) -> Use:
+def hollow_usage(annotations: Mapping[str, str]) -> ResourceUsage:
     """The usage of each container of a pod on a hollow node."""
 
     def amount(name: str) -> Quantity:
         try:
-            return Quantity(annotations.get(name, _HOLLOW[name]))
+            return Quantity(annotations.get(name, _HOLLOW_DEFAULTS[name]))
         except QuantityError:
-            return Quantity(_HOLLOW[name])
+            return Quantity(_HOLLOW_DEFAULTS[name])
 
-    return Use(amount(CPU).milli * 1_000_000, amount(MEMORY).value)
+    return ResourceUsage(amount(CPU_ANNOTATION).milli * 1_000_000, amount(MEMORY_ANNOTATION).value)

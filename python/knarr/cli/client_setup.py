@@ -7,11 +7,11 @@ from pathlib import Path
 
 def local_kubeconfig() -> Path:
     """The administrator's kubeconfig in the default data directory."""
-    from knarr.cluster.config import resolved
+    from knarr.cluster.config import resolve_data_dir
     from knarr.cluster.refusal import Refusal
 
     try:
-        return Path(resolved(None)) / "admin.conf"
+        return Path(resolve_data_dir(None)) / "admin.conf"
     except Refusal as refusal:
         sys.exit(refusal.text())
 

@@ -42,7 +42,7 @@ def main() -> None:
 
     gc.set_threshold(*usual_thresholds)
     from knarr.cli.root import root
-    from knarr.cluster.refusal import Refusal, refused_by_machine
+    from knarr.cluster.refusal import Refusal, os_error_refusal
 
     try:
         root(arguments, prog_name="knarr")
@@ -50,7 +50,7 @@ def main() -> None:
         print(refusal.text(), file=sys.stderr)
         sys.exit(1)
     except OSError as cause:  # For example, the disk is full or a permission is missing.
-        print(refused_by_machine(cause).text(), file=sys.stderr)
+        print(os_error_refusal(cause).text(), file=sys.stderr)
         sys.exit(1)
 
 

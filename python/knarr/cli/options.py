@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from knarr.cluster import startup
-from knarr.cluster.config import Config, checked_path, default_data_dir, settle
+from knarr.cluster.config import Config, absolute_path, default_data_dir, settle
 from knarr.cluster.settings import config_file, declarations
 from knarr.cluster.settings.setting import Setting, split_items
 from knarr.cluster.supervision import notify
@@ -21,7 +21,7 @@ def data_dir(function: Function) -> Function:
     """--data-dir DIR, and --config FILE, which may name that directory."""
 
     def keep_path(context: click.Context, _option: click.Parameter, path: str | None) -> None:
-        context.meta[CONFIG_PATH] = None if path is None else checked_path("--config", path)
+        context.meta[CONFIG_PATH] = None if path is None else absolute_path("--config", path)
 
     def directory(context: click.Context, _option: click.Parameter, given: str | None) -> str | None:
         path = context.meta.get(CONFIG_PATH)
@@ -67,15 +67,15 @@ def with_options(function: Function, declared: Sequence[Setting]) -> Function:
     return function
 
 
-def store_files(function: Function) -> Function:
+def etcd_settings(function: Function) -> Function:
     return with_options(function, declarations.STORE_ACCESS)
 
 
-def joining(function: Function) -> Function:
+def join_settings(function: Function) -> Function:
     return with_options(function, declarations.JOIN)
 
 
-def cluster(function: Function) -> Function:
+def host_settings(function: Function) -> Function:
     return with_options(function, declarations.HOST)
 
 
@@ -83,13 +83,13 @@ def warn(text: str) -> None:
     click.echo(text, err=True)
 
 
-def requested(directory: str | None, flags: Mapping[str, Any]) -> startup.Requested:
+def merge_settings(directory: str | None, flags: Mapping[str, Any]) -> startup.RequestedSettings:
     """The flags of the running command, merged with its configuration file. Raises Refusal."""
-    return startup.requested(directory, click.get_current_context().meta.get(CONFIG_PATH), flags, warn)
+    return startup.merge_settings(directory, click.get_current_context().meta.get(CONFIG_PATH), flags, warn)
 
 
 def start_config(directory: str | None, flags: Mapping[str, Any]) -> Config:
     """The settings that the running command starts this host with. Raises Refusal."""
-    if notify.awaited():  # started by another knarr process, which has saved them
+    if notify.is_supervised():  # started by another knarr process, which has saved them
         return settle(directory, flags)
-    return startup.configure(requested(directory, flags), warn)
+    return startup.configure(merge_settings(directory, flags), warn)

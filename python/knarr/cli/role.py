@@ -9,23 +9,23 @@ import resource
 import sys
 from collections.abc import Callable
 
-from knarr.cluster.refusal import HINTS, Refusal, refused_by_machine
+from knarr.cluster.refusal import HINTS, Refusal, os_error_refusal
 from knarr.cluster.supervision import notify
 from knarr.kits.log_format import log_to_stderr
 
 # GC settings: how many objects are created between two runs, and how rarely older ones are checked. The roles create
 # few reference cycles and hold tens of thousands of objects; with the defaults, GC would take a tenth of their time.
-COLLECT_AFTER = (20_000, 20, 50)
+GC_THRESHOLDS = (20_000, 20, 50)
 
 
-def as_role(name: str, start: Callable[[], None]) -> None:
+def run_role(name: str, start: Callable[[], None]) -> None:
     """Run `start` as a long-lived process: logs go to standard error, refusals are reported and raised again."""
     log_to_stderr()
     log = logging.getLogger(f"knarr.{name}")
     # The core reports the exceptions of hooks through this, too.
     sys.excepthook = lambda _, error, __: log.error("uncaught exception", exc_info=error)
     log.info("starting")
-    gc.set_threshold(*COLLECT_AFTER)
+    gc.set_threshold(*GC_THRESHOLDS)
     # Each connection needs a file descriptor. The soft limit exists only for users of select(2), so raise it, like Go
     # programs do. The node's containerd and its containers inherit it.
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
@@ -33,11 +33,11 @@ def as_role(name: str, start: Callable[[], None]) -> None:
     try:
         start()
     except Refusal as refusal:
-        notify.refused(refusal)
+        notify.report_refusal(refusal)
         raise
     except OSError as cause:
         if cause.errno in HINTS:  # others, such as a refused connection, may be gone after a retry
-            notify.refused(refused_by_machine(cause))
+            notify.report_refusal(os_error_refusal(cause))
         raise
     finally:
         gc.freeze()  # at its exit, Python would search all objects for cycles, several times

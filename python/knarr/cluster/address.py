@@ -12,7 +12,7 @@ import struct
 from collections.abc import Iterable
 from contextlib import suppress
 
-ELSEWHERE = ("192.0.2.1", "2001:db8::1")  # Only a default route leads to these reserved addresses.
+DEFAULT_ROUTE_PROBES = ("192.0.2.1", "2001:db8::1")  # Only a default route leads to these reserved addresses.
 # The links of knarr, of other container networks and of virtual machines on this host.
 LOCAL_LINKS = re.compile(r"lo|br-[0-9a-f]{12}|(knarr|cni|docker|podman|virbr|lx[cd]br|flannel|cilium|kube-|weave).*")
 SIOCGIFFLAGS, SIOCGIFADDR, IFF_RUNNING = 0x8913, 0x8915, 0x40
@@ -26,7 +26,7 @@ def source_address(host: str) -> str:
         return str(probe.getsockname()[0])
 
 
-def routed_address(hosts: Iterable[str] = ELSEWHERE) -> str | None:
+def routed_address(hosts: Iterable[str] = DEFAULT_ROUTE_PROBES) -> str | None:
     """The local address of connections to the first of these hosts that has a route; by default, that of the default
     route."""
     for host in hosts:

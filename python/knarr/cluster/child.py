@@ -7,7 +7,7 @@ import json
 import os
 from collections.abc import Callable
 
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.refusal import Refusal, os_error_refusal
 
 
 def in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
@@ -25,7 +25,7 @@ def in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str
         except Refusal as refusal:
             error = {"message": refusal.message, "hint": refusal.hint}
         except OSError as cause:
-            converted = refused_by_machine(cause, about)
+            converted = os_error_refusal(cause, about)
             error = {"message": converted.message, "hint": converted.hint}
         except (ArithmeticError, ImportError, ValueError) as cause:
             error["message"] += f": {cause}"

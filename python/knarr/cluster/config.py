@@ -33,7 +33,7 @@ from knarr.cluster.settings.declarations import DEFAULTS as DEFAULTS
 from knarr.cluster.settings.declarations import FORMAT
 from knarr.cluster.settings.declarations import Config as Config
 from knarr.cluster.settings.setting import OFF
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.settings.validation import validate
 
 # Validators for the values in config.json, by the annotation of their field.
 JSON_TYPES: dict[str, Callable[[Any], bool]] = {
@@ -44,8 +44,8 @@ JSON_TYPES: dict[str, Callable[[Any], bool]] = {
     "bool": lambda value: isinstance(value, bool),
     "tuple[str, ...]": lambda value: isinstance(value, list) and all(isinstance(item, str) for item in value),
 }
-SHAPES = {field.name: JSON_TYPES[str(field.type)] for field in dataclasses.fields(Config)}
-SHAPES["role"] = lambda value: value in ("master", "node")
+FIELD_VALIDATORS = {field.name: JSON_TYPES[str(field.type)] for field in dataclasses.fields(Config)}
+FIELD_VALIDATORS["role"] = lambda value: value in ("master", "node")
 
 
 def default_data_dir() -> str:
@@ -72,8 +72,8 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
 
     given: field name to value, None for flags that were not used. Raises Refusal for an invalid value.
     """
-    directory = resolved(data_dir)
-    saved = remembered(directory)
+    directory = resolve_data_dir(data_dir)
+    saved = saved_settings(directory)
     values = dict(saved)
     store_settings.refuse_move(directory, values, given)
     if "file_fields" in given:
@@ -97,11 +97,11 @@ def settle(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     for setting in declarations.HOST:
         is_path = setting.type == "path" or (setting.type == "location" and not is_url(values.get(setting.field)))
         if is_path and values.get(setting.field) is not None:
-            values[setting.field] = checked_path(f"--{setting.key}", values[setting.field])
+            values[setting.field] = absolute_path(f"--{setting.key}", values[setting.field])
     if values.get("store"):
         values.setdefault("store_cluster", secrets.token_hex(8))
     values.update({name: tuple(value) for name, value in values.items() if isinstance(value, list)})
-    config = checked(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
+    config = validate(Config(**{name: value for name, value in values.items() if name in DEFAULTS}))
     backup_settings.check_changes(config, saved)
     saved_service_cidr = saved.get("service_cidr", DEFAULTS["service_cidr"]) if saved else ""
     is_changed = config.service_cidr != saved_service_cidr and config.previous_service_cidr is None
@@ -127,14 +127,14 @@ def forget_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> N
             saved.pop(name, None)
 
 
-def resolved(data_dir: str | None) -> str:
+def resolve_data_dir(data_dir: str | None) -> str:
     """The data directory of --data-dir, else of the host's configuration file, else the default. Raises Refusal."""
     if data_dir is None:
         data_dir = config_file.data_dir(config_file.default_path()) or default_data_dir()
-    return checked_path("--data-dir", data_dir)
+    return absolute_path("--data-dir", data_dir)
 
 
-def checked_path(flag: str, path: str) -> str:
+def absolute_path(flag: str, path: str) -> str:
     """The absolute path. Raises Refusal for an empty one (an unset variable), and for characters that would break files
     and command lines that contain it."""
     try:
@@ -148,8 +148,8 @@ def checked_path(flag: str, path: str) -> str:
 
 def load(data_dir: str | None) -> Config:
     """The saved settings of a data directory (None: the default one). Raises Refusal if there are none."""
-    directory = resolved(data_dir)
-    values = remembered(directory)
+    directory = resolve_data_dir(data_dir)
+    values = saved_settings(directory)
     if not values:
         raise Refusal(
             f"{directory} holds no cluster", "start one with `knarr up`, or name another directory with --data-dir"
@@ -157,7 +157,7 @@ def load(data_dir: str | None) -> Config:
     return settle(directory, {})
 
 
-def remembered(directory: str) -> dict[str, Any]:
+def saved_settings(directory: str) -> dict[str, Any]:
     """The saved settings by field; none if the directory holds no cluster. Raises Refusal."""
     paths = Paths(Path(directory))
     return read_saved(paths.config) or read_saved(paths.config_copy)
@@ -179,23 +179,23 @@ def read_saved(path: Path) -> dict[str, Any]:
     except OSError as cause:
         raise Refusal(f"{path} cannot be read: {cause.strerror}", "check that file and its disk") from None
     except ValueError as cause:
-        raise damaged(path, str(cause)) from None
+        raise damage_error(path, str(cause)) from None
     if not isinstance(values, dict):
-        raise damaged(path, "not an object")
+        raise damage_error(path, "not an object")
     if values.get("format", FORMAT) != FORMAT:
         raise Refusal(
             f"{directory} was written by a newer version of knarr",
             "upgrade this version",
         )
-    for name, fits in SHAPES.items():
+    for name, fits in FIELD_VALIDATORS.items():
         if name in values and not fits(values[name]):
-            raise damaged(path, f"{name} is {json.dumps(values[name])}")
+            raise damage_error(path, f"{name} is {json.dumps(values[name])}")
     if values and not {"node_name", "node_ip"} <= values.keys():
         raise Refusal(f"{path} was not written by knarr", "name another directory with --data-dir")
     return values
 
 
-def damaged(path: Path, why: str) -> Refusal:
+def damage_error(path: Path, why: str) -> Refusal:
     copy, hint = Paths(path.parent).config_copy, "delete that file and run `knarr up` with all its flags again"
     with suppress(Refusal):
         if path != copy and read_saved(copy):

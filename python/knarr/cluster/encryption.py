@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.cluster.api.admin_client import call, failing_as, require_master
+from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
 from knarr.cluster.config import Config
 from knarr.cluster.pki.key_file import check_directory, key_file, reporting_file_errors
 from knarr.cluster.refusal import Refusal
@@ -20,8 +20,8 @@ from knarr.kits.system.paths import make_directory
 
 PATH = "/knarr/v1/encryption"
 STEP_SECONDS_MAX = 600.0  # The longest time without progress. A purge takes as long as a snapshot.
-OBSTACLE_SECONDS_MAX = 5.0  # Masters retry every second, and a new leader briefly sees the others as down.
-CONTINUES = "the masters continue by themselves; `knarr secrets status` shows how far they are"
+BLOCKED_SECONDS_MAX = 5.0  # Masters retry every second, and a new leader briefly sees the others as down.
+BACKGROUND_HINT = "the masters continue by themselves; `knarr secrets status` shows how far they are"
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/encryption.md"
 Status = dict[str, Any]
 
@@ -48,16 +48,16 @@ def restore_keys(config: Config, content: bytes) -> None:
 def status(config: Config) -> Status:
     """The response of GET /knarr/v1/encryption. Raises Refusal."""
     require_master(config)
-    with failing_as("cannot read the state of the encryption"):
+    with translate_api_errors("cannot read the state of the encryption"):
         return call(config, "GET", PATH)
 
 
 def enable(config: Config, say: Say) -> Status:
     """Encrypt all Secrets, and wait until no master has a plain one. Raises Refusal."""
     require_master(config)
-    with failing_as("cannot enable encryption", "see docs/encryption.md"):
+    with translate_api_errors("cannot enable encryption", "see docs/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
-    found, grace = await_finished(config, say), Deadline(OBSTACLE_SECONDS_MAX)
+    found, grace = await_finished(config, say), Deadline(BLOCKED_SECONDS_MAX)
     while copies := [f"{path} on {each['name']}" for each in found["masters"] for path in each["plainCopies"]]:
         if grace.expired():
             raise Refusal(
@@ -73,7 +73,7 @@ def rotate(config: Config, say: Say) -> Status:
     """Change the key, or wait for a change that is not finished. Raises Refusal."""
     if not status(config)["enabled"]:
         raise Refusal("Secrets are not encrypted", "run `knarr secrets enable`")
-    with failing_as("cannot rotate the key", "see docs/encryption.md"):
+    with translate_api_errors("cannot rotate the key", "see docs/encryption.md"):
         if not call(config, "POST", f"{PATH}/rotate", {})["begun"]:
             say("continuing the change that began earlier; run the command again for another key")
     return await_finished(config, say)
@@ -81,20 +81,20 @@ def rotate(config: Config, say: Say) -> Status:
 
 def await_finished(config: Config, say: Say) -> Status:
     found: Status = {}
-    deadline, grace = Deadline(STEP_SECONDS_MAX), Deadline(OBSTACLE_SECONDS_MAX)
+    deadline, grace = Deadline(STEP_SECONDS_MAX), Deadline(BLOCKED_SECONDS_MAX)
 
     def pending() -> str:
         try:
             found.update(call(config, "GET", PATH))
         except ApiError as error:
             if error.code != 503:
-                raise Refusal(error.message, CONTINUES) from None
+                raise Refusal(error.message, BACKGROUND_HINT) from None
             return error.message
         except Refusal as refusal:
-            raise Refusal(refusal.message, CONTINUES) from None
+            raise Refusal(refusal.message, BACKGROUND_HINT) from None
         if found["finished"]:
             return ""
-        cause, refusal_due = remaining(found), obstacle(config, found)
+        cause, refusal_due = remaining_work(found), blocking_problem(config, found)
         deadline.progress(cause)
         grace.progress((cause, refusal_due and refusal_due.message))
         # Masters that are neither down nor failing still make progress.
@@ -104,13 +104,13 @@ def await_finished(config: Config, say: Say) -> Status:
             raise refusal_due
         return cause
 
-    wait_until("the masters", pending, deadline, CONTINUES, say)
+    wait_until("the masters", pending, deadline, BACKGROUND_HINT, say)
     if config.store:
         say(ETCD_NOTE)
     return found
 
 
-def remaining(found: Status) -> str:
+def remaining_work(found: Status) -> str:
     """What an unfinished change waits for."""
     if stale := found["secrets"]["olderKeys"] + found["secrets"]["plain"]:
         return f"{stale} Secrets are to be rewritten"
@@ -118,7 +118,7 @@ def remaining(found: Status) -> str:
     return "; ".join(pending) or "the leader has not confirmed it"
 
 
-def obstacle(config: Config, found: Status) -> Refusal | None:
+def blocking_problem(config: Config, found: Status) -> Refusal | None:
     """The problem that an administrator must solve before the change can finish, if any."""
     for each in found["masters"]:
         if each["down"]:

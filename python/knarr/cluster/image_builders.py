@@ -19,7 +19,7 @@ from knarr.agent.errors import AgentError
 from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
 from knarr.cluster.config import Config
-from knarr.cluster.images import load, refuse_without_images, refusing
+from knarr.cluster.images import load, require_image_store, translate_errors
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 
@@ -38,10 +38,10 @@ def endpoint(config: Config) -> str:
 
 def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say) -> None:
     """Load an image of this machine's Docker onto the nodes. Raises Refusal."""
-    refuse_without_images(config)
+    require_image_store(config)
     with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:
         archive = Path(scratch) / "image.tar"
-        with refusing():
+        with translate_errors():
             asyncio.run(_save(endpoint(config), name, archive))
         load(config, str(archive), nodes, say)
 
@@ -60,7 +60,7 @@ async def _save(where: str, name: str, archive: Path) -> None:
 
 def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say) -> None:
     """Build an image with the builder that is here, and load it onto the nodes. Raises Refusal."""
-    refuse_without_images(config)
+    require_image_store(config)
     if not any((Path(folder) / file).is_file() for file in ("Dockerfile", "Containerfile")):
         raise Refusal(f"{folder} has no Dockerfile", "name the folder that contains it")
     docker_runs = _docker_responds(endpoint(config))

@@ -29,7 +29,7 @@ from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
 from knarr.kits.text.image_references import is_reference
 
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 STALL_SECONDS = 120.0
 """How long to wait while no node makes progress: time for several of their retries."""
 
@@ -45,15 +45,15 @@ class Image(NamedTuple):
 def load(config: Config, source: str, nodes: Sequence[str], say: Say) -> None:
     """Load the images of an archive (`-`: standard input) onto all nodes, or onto the given ones. Returns once all
     Ready nodes have them. Raises Refusal."""
-    refuse_without_images(config)
-    with refusing(), archive_of(config, source) as archive:
+    require_image_store(config)
+    with translate_errors(), archive_of(config, source) as archive:
         asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say))
 
 
 async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say) -> None:
     # Check first: loading replaces this node's copy of a listed image, which may be the only one.
-    async with administrator(config) as client:
-        if unknown := set(nodes) - {node["metadata"]["name"] for node in await nodes_of(client)}:
+    async with admin_client(config) as client:
+        if unknown := set(nodes) - {node["metadata"]["name"] for node in await fetch_nodes(client)}:
             raise Refusal(f"there is no node {min(unknown)}", "`kubectl get nodes` shows them")
     store = store_of(node_config(config.data_dir, config.node_name, config.cri or "", config.docker_endpoint))
     try:
@@ -62,18 +62,18 @@ async def _load(config: Config, archive: Path, size: int, nodes: Sequence[str], 
         await store.close()
     tagged = {name: digest for name, digest in digests.items() if is_reference(name) and "@" not in name}
     if tagged:
-        await spread(config, [Entry(name, digest, size, tuple(nodes)) for name, digest in tagged.items()], say)
+        await distribute(config, [Entry(name, digest, size, tuple(nodes)) for name, digest in tagged.items()], say)
     if others := ", ".join(sorted(digests.keys() - tagged.keys())):
         hint = "save the image as NAME:TAG, with a lowercase name and no digest"
         raise Refusal(f"{others} was loaded on this node only: other nodes fetch images by a valid tag", hint)
 
 
-async def spread(config: Config, made: list[Entry], say: Say) -> None:
+async def distribute(config: Config, made: list[Entry], say: Say) -> None:
     """Add images to the list and wait for the nodes."""
-    async with administrator(config) as client:
-        await write(client, {entry.key: entry.text() for entry in made})
+    async with admin_client(config) as client:
+        await patch_image_list(client, {entry.key: entry.text() for entry in made})
         for entry in made:
-            away = await wait_for_nodes(entry, lambda: nodes_of(client), say)
+            away = await wait_for_nodes(entry, lambda: fetch_nodes(client), say)
             say(f"{entry.name} is on {'its nodes' if entry.nodes else 'all nodes'}")
             if away:
                 say(f"{', '.join(away)} will fetch it once Ready")
@@ -87,14 +87,14 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()
-        waiting, away = missing(entry, nodes)
+        waiting, away = nodes_lacking(entry, nodes)
         if not waiting:
             return away
         transfers = {node["metadata"]["name"]: transfers_of(node) for node in nodes}
         for name in waiting:
             for image, transfer in transfers[name].items():
                 longest[name, image] = max(longest.get((name, image), 0), transfer.seconds)
-        deadline.progress((sum(has(node, entry) for node in nodes), sum(longest.values())))
+        deadline.progress((sum(has_image(node, entry) for node in nodes), sum(longest.values())))
         states = {name: transfers[name].get(entry.name, Transfer()) for name in waiting}
         if deadline.expired():
             reasons = ", ".join(f"{name} ({each.error or 'it reports no progress'})" for name, each in states.items())
@@ -103,14 +103,14 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
         parts = [f"{name} ({why})" if (why := each.error or each.step) else name for name, each in states.items()]
         if said != (said := f"{entry.name}: waiting for {', '.join(parts)}"):
             say(said)
-        await asyncio.sleep(LOOK_SECONDS)
+        await asyncio.sleep(POLL_SECONDS)
 
 
-def missing(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
+def nodes_lacking(entry: Entry, nodes: Sequence[Any]) -> tuple[list[str], list[str]]:
     """The names of the Ready nodes that lack the image, and those of the other nodes that lack it."""
     waiting: tuple[list[str], list[str]] = ([], [])
     for node in nodes:
-        if entry.is_for(node["metadata"]["name"]) and runs_images(node) and not has(node, entry):
+        if entry.is_for(node["metadata"]["name"]) and runs_images(node) and not has_image(node, entry):
             waiting[0 if is_ready(node) else 1].append(node["metadata"]["name"])
     return waiting
 
@@ -119,12 +119,12 @@ def listed(config: Config) -> list[Image]:
     """The cluster's list of images. Raises Refusal."""
 
     async def ask() -> list[Image]:
-        async with administrator(config) as client:
-            nodes = [node for node in await nodes_of(client) if runs_images(node)]
+        async with admin_client(config) as client:
+            nodes = [node for node in await fetch_nodes(client) if runs_images(node)]
             found = []
-            for entry in entries(await read(client)):
+            for entry in entries(await read_image_list(client)):
                 wanted = [node for node in nodes if entry.is_for(node["metadata"]["name"])]
-                found.append(Image(entry, sum(has(node, entry) for node in wanted), len(wanted)))
+                found.append(Image(entry, sum(has_image(node, entry) for node in wanted), len(wanted)))
             return found
 
     return asyncio.run(ask())
@@ -134,28 +134,30 @@ def remove(config: Config, names: Sequence[str]) -> None:
     """Remove images from the list; the nodes then delete them. Raises Refusal."""
 
     async def ask() -> None:
-        async with administrator(config) as client:
-            known = {entry.name: entry for entry in entries(await read(client))}
+        async with admin_client(config) as client:
+            known = {entry.name: entry for entry in entries(await read_image_list(client))}
             for name in names:
                 if name not in known and full_name(name) not in known:
                     raise Refusal(f"image {name} was not loaded", "`knarr image ls` shows them")
-            await write(client, {known[name if name in known else full_name(name)].key: None for name in names})
+            await patch_image_list(
+                client, {known[name if name in known else full_name(name)].key: None for name in names}
+            )
 
     asyncio.run(ask())
 
 
-async def nodes_of(client: HttpClient) -> list[Any]:
+async def fetch_nodes(client: HttpClient) -> list[Any]:
     return list((await client.list(NODES))["items"])
 
 
-async def read(client: HttpClient) -> Any:
+async def read_image_list(client: HttpClient) -> Any:
     try:
         return await client.get(CONFIG_MAPS, LIST, NAMESPACE)
     except NotFound:
         return None
 
 
-async def write(client: HttpClient, data: dict[str, str | None]) -> None:
+async def patch_image_list(client: HttpClient, data: dict[str, str | None]) -> None:
     """Change entries of the list; None removes an entry."""
     body = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": LIST}}
     try:
@@ -167,7 +169,7 @@ async def write(client: HttpClient, data: dict[str, str | None]) -> None:
             await client.patch(CONFIG_MAPS, LIST, {"data": data}, NAMESPACE)
 
 
-def has(node: Any, entry: Entry) -> bool:
+def has_image(node: Any, entry: Entry) -> bool:
     """Whether a node reports that it has the image."""
     images = node.get("status", {}).get("images") or []
     return any({entry.name, entry.reference} <= set(image["names"]) for image in images)
@@ -183,7 +185,7 @@ def is_ready(node: Any) -> bool:
     return any(each["type"] == "Ready" and each["status"] == "True" for each in conditions)
 
 
-def refuse_without_images(config: Config) -> None:
+def require_image_store(config: Config) -> None:
     """Raises Refusal if this host's node has no images, or if this user may not load them."""
     if not config.real:
         raise Refusal("this host's node runs no real containers", "run the command on a host whose node does")
@@ -204,7 +206,7 @@ def archive_of(config: Config, source: str) -> Iterator[Path]:
 
 
 @contextmanager
-def refusing() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Converts errors of the node's tools and the disk to messages for the user."""
     try:
         yield
@@ -217,7 +219,7 @@ def refusing() -> Iterator[None]:
 
 
 @asynccontextmanager
-async def administrator(config: Config) -> AsyncIterator[HttpClient]:
+async def admin_client(config: Config) -> AsyncIterator[HttpClient]:
     """A client with administrator rights. Raises Refusal if this host has none, or if the server refuses it."""
     if not config.paths.admin_kubeconfig.exists():
         raise Refusal("this host is a node, and only masters may do this", "run it on a master")

@@ -16,20 +16,20 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from knarr.cluster.child import in_child
-from knarr.cluster.config import Config, load, remembered, write_private
+from knarr.cluster.config import Config, load, saved_settings, write_private
 from knarr.cluster.paths import Paths
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import store_settings
 from knarr.cluster.supervision import failures, notify, systemd
 from knarr.cluster.supervision.processes import (
     ROLES,
     STOP_SECONDS_MAX,
-    called,
     command,
-    end_strays,
-    locked,
+    find_by_command_line,
     role_of,
+    stop_unrecorded_roles,
     supervisor_of,
+    try_lock,
 )
 from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.supervision.systemd_unit import save_proxies
@@ -58,15 +58,15 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
             say(f"kubeconfig is {config.admin_kubeconfig}")
         else:
             say(f"node {config.node_name} is Ready")
-        notify.ready()
+        notify.report_ready()
 
     try:
-        if not notify.awaited():  # If detached, the parent process has already done this.
-            begin(config)
+        if not notify.is_supervised():  # If detached, the parent process has already done this.
+            prepare_start(config)
         Supervisor(config, serving).run()
     except (Refusal, OSError) as cause:
-        refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, config.data_dir)
-        notify.refused(refusal)
+        refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
+        notify.report_refusal(refusal)
         if take_over and config.paths.config.exists():
             with suppress(OSError):  # the journal has it too
                 write_private(failure_file(config), json.dumps([refusal.message, refusal.hint]).encode())
@@ -96,7 +96,7 @@ def up_detached(config: Config, say: Say) -> None:
             if unit is not None:
                 enable_unit(config, say, unit)
             return
-    begin(config)
+    prepare_start(config)
     if unit is None and config.real and systemd.can_start_here():
         say("no systemd unit runs this cluster, so it will not start at boot; see `knarr unit --help`")
     try:
@@ -111,7 +111,7 @@ def up_detached(config: Config, say: Say) -> None:
         ) from None
 
 
-def begin(config: Config) -> None:
+def prepare_start(config: Config) -> None:
     """Check for problems that would occur later, then create what the roles need. The imports here are local, because a
     detached supervisor does not need them and should not load them."""
     from knarr.cluster.pki.prepare import prepare
@@ -122,17 +122,17 @@ def begin(config: Config) -> None:
         store_guard.check(config)
 
     try:
-        refuse_unfit(config, say_on_stderr)
+        run_preflight(config, say_on_stderr)
         in_child(check_store, "the store could not be checked")
         prepare(config)
     except Refusal as refusal:
         # a refusal of new flags says nothing about the saved cluster
-        if supervisor_of(config) is None and remembered(config.data_dir) and load(config.data_dir) == config:
+        if supervisor_of(config) is None and saved_settings(config.data_dir) and load(config.data_dir) == config:
             failures.save_refusal(config, failures.UP, refusal)
         raise
 
 
-def refuse_unfit(config: Config, say: Say) -> None:
+def run_preflight(config: Config, say: Say) -> None:
     """Check the host before anything is changed, and pass warnings to `say`. Raises Refusal."""
 
     def check_host() -> None:
@@ -146,17 +146,17 @@ def refuse_unfit(config: Config, say: Say) -> None:
         raise Refusal(
             f"a cluster already runs in {config.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
-    store_settings.refuse(config)
+    store_settings.check_etcd(config)
     refuse_abandoning_pods(config)
     if config.real and os.geteuid() == 0 and shutil.which("ip"):  # the checks below report if one is missing
         from knarr.cluster.supervision import node_netns
 
-        node_netns.refuse(config)
+        node_netns.check_available(config)
     if config.paths.run.exists():
-        lock = locked(config)
+        lock = try_lock(config)
         if lock is None:
             raise Refusal(f"a cluster already runs in {config.data_dir}", "run `knarr down` first")
-        end_strays(config)
+        stop_unrecorded_roles(config)
         os.close(lock)
     in_child(check_host, "the host could not be checked")
 
@@ -164,7 +164,7 @@ def refuse_unfit(config: Config, say: Say) -> None:
 def refuse_abandoning_pods(config: Config) -> None:
     """Pods outlive the roles, and a node with another name or runtime would not find them. They would run a second
     time on the same volumes, and `knarr down` would miss the first. Raises Refusal."""
-    if os.geteuid() != 0 or not remembered(config.data_dir):
+    if os.geteuid() != 0 or not saved_settings(config.data_dir):
         return
     before = load(config.data_dir)
     changed = [flag for flag in config.differing_flags(before) if flag in ("--node-name", "--runtime")]
@@ -184,7 +184,7 @@ def refuse_abandoning_pods(config: Config) -> None:
 
 def refuse_other_settings(config: Config) -> None:
     """A running cluster keeps its settings. Raises Refusal if others are given."""
-    other = config.differing_flags(load(config.data_dir)) if remembered(config.data_dir) else []
+    other = config.differing_flags(load(config.data_dir)) if saved_settings(config.data_dir) else []
     if other:
         raise Refusal(
             f"the cluster in {config.data_dir} runs with another {', '.join(other)}",
@@ -205,14 +205,14 @@ def supervise_detached(config: Config, writer: int) -> None:
             os.dup2(old, new)
         os.closerange(3, writer)
         os.closerange(writer + 1, os.sysconf("SC_OPEN_MAX"))
-        os.environ[notify.VARIABLE] = str(writer)
+        os.environ[notify.FD_VARIABLE] = str(writer)
         # make the command line readable in process lists: knarr up --data-dir D
         os.set_inheritable(writer, True)
         arguments = [*command(), "up", "--data-dir", config.data_dir]
         os.execv(arguments[0], arguments)
     except OSError as cause:
-        os.environ[notify.VARIABLE] = str(writer)
-        notify.refused(refused_by_machine(cause, config.data_dir))
+        os.environ[notify.FD_VARIABLE] = str(writer)
+        notify.report_refusal(os_error_refusal(cause, config.data_dir))
     finally:
         os._exit(1)
 
@@ -232,7 +232,7 @@ def fork_supervisor(config: Config, say: Say) -> None:
 
     def announced() -> bool:
         nonlocal is_ready
-        is_ready = is_ready or hear(reader, config)
+        is_ready = is_ready or read_ready_report(reader, config)
         if is_ready and supervisor_of(config) is None:
             raise SupervisorEnded(config)
         return is_ready
@@ -295,7 +295,7 @@ def failure_file(config: Config) -> Path:
 
 def units_of(directory: str) -> set[systemd.Unit]:
     """The units that would restart a supervisor of this data directory."""
-    found = [systemd.installed_unit(directory), *map(systemd.unit_of, called("up", directory))]
+    found = [systemd.installed_unit(directory), *map(systemd.unit_of, find_by_command_line("up", directory))]
     return {unit for unit in found if unit is not None}
 
 
@@ -306,7 +306,7 @@ def disable_units(directory: str, say: Say) -> None:
             say(f"{unit.name} disabled")
 
 
-def hear(reader: int, config: Config) -> bool:
+def read_ready_report(reader: int, config: Config) -> bool:
     """Whether the detached supervisor has reported that all roles serve. Raises the Refusal that it reported, or if it
     ended without one."""
     try:
@@ -331,15 +331,15 @@ def down(config: Config, say: Say) -> None:
         if node is not None:
             stack.callback(os.close, node)
         disable_units(config.data_dir, say)
-        end_servers(config, say)
-        if config.real or node_netns.recorded(config) is not None:
-            end_node(config, node, say)
+        stop_servers(config, say)
+        if config.real or node_netns.recorded_inode(config) is not None:
+            tear_down_node(config, node, say)
 
 
-def end_servers(config: Config, say: Say) -> None:
+def stop_servers(config: Config, say: Say) -> None:
     """Stop the supervisor and the roles, including those left by an earlier supervisor, recorded or not."""
     supervisor = supervisor_of(config)
-    supervisors = [*([supervisor] if supervisor else []), *called("up", config.data_dir)]
+    supervisors = [*([supervisor] if supervisor else []), *find_by_command_line("up", config.data_dir)]
     for unit in units_of(config.data_dir):
         unit.stop()
     for each in supervisors:
@@ -347,11 +347,11 @@ def end_servers(config: Config, say: Say) -> None:
     ended = bool(supervisors)
     for name in reversed(ROLES):
         known = role_of(config, name)
-        for each in [*([known] if known else []), *called(name, config.data_dir)]:
+        for each in [*([known] if known else []), *find_by_command_line(name, config.data_dir)]:
             each.end(STOP_SECONDS_MAX[name])
             ended = True
     if config.paths.run.exists():
-        lock = locked(config)
+        lock = try_lock(config)
         if lock is None:
             raise Refusal(
                 f"{config.data_dir} is locked by a `knarr up` whose process was not found",
@@ -363,16 +363,16 @@ def end_servers(config: Config, say: Say) -> None:
     config.paths.state.unlink(missing_ok=True)
 
 
-def end_node(config: Config, node: int | None, say: Say) -> None:
+def tear_down_node(config: Config, node: int | None, say: Say) -> None:
     """Remove the pods and finally the network, which marks their network namespace. node: a descriptor of that
     namespace."""
     from knarr.agent import AgentError, remove_node
     from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
 
-    if node is None and node_netns.recorded(config) is not None:
+    if node is None and node_netns.recorded_inode(config) is not None:
         say("the node's network namespace was not found; stopping its pods without it")
-    with node_netns.inside(node):
+    with node_netns.enter(node):
         try:
             remove_node(
                 config.data_dir, config.cri, config.node_name, config.docker_endpoint, cni_bin_dir=config.cni_bin_dir
@@ -384,7 +384,7 @@ def end_node(config: Config, node: int | None, say: Say) -> None:
     say("pods, their network and mounts are removed")
 
 
-def down_lost(directory: str, say: Say) -> bool:
+def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     """Remove what is left of a cluster whose data directory was deleted while it was running. Returns False if there is
     nothing of it in this network namespace."""
     from knarr.agent import end_lost_node
@@ -399,7 +399,7 @@ def down_lost(directory: str, say: Say) -> bool:
     for unit in units_of(directory):
         unit.stop()
     for role in ("up", *reversed(ROLES)):
-        for process in called(role, directory):
+        for process in find_by_command_line(role, directory):
             process.end(STOP_SECONDS_MAX.get(role, DOWN_SECONDS_MAX))
     end_lost_node(directory, node)
     remove_network()

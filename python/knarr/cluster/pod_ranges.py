@@ -8,7 +8,7 @@ from typing import NamedTuple
 from urllib.parse import urlencode
 
 from knarr.client.errors import ApiError
-from knarr.cluster.api.admin_client import SECONDS_MAX, call, failing_as
+from knarr.cluster.api.admin_client import SECONDS_MAX, call, translate_api_errors
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.validation import NODES_BITS_MAX
@@ -16,9 +16,9 @@ from knarr.kits.objects import Object
 from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS, NAMESPACE, added_ranges, parse_range
 from knarr.network.values import ignore, parse_address, parse_each, parse_network
 
-SYSTEM = f"/api/v1/namespaces/{NAMESPACE}"
+NAMESPACE_PATH = f"/api/v1/namespaces/{NAMESPACE}"
 SERVICE_CIDRS = "/apis/networking.k8s.io/v1/servicecidrs"
-ON_A_MASTER, ANOTHER = "run it on a master", "use another range"
+MASTER_HINT, OTHER_RANGE_HINT = "run it on a master", "use another range"
 KNARR_NODE = "knarr.dev/volumes"
 """An annotation that every agent sets, and no kubelet."""
 RESERVED = tuple(map(IPv4Network, ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4")))
@@ -26,7 +26,7 @@ WARNING_SHARE = 0.8
 NODES_PER_PAGE = 500
 
 
-class Use(NamedTuple):
+class RangeUsage(NamedTuple):
     """How many nodes have a subnet of a range, and how many fit into it."""
 
     network: IPv4Network
@@ -34,27 +34,29 @@ class Use(NamedTuple):
     capacity: int
 
 
-def listed(config: Config) -> list[Use]:
+def list_ranges(config: Config) -> list[RangeUsage]:
     """The configured range, then the added ones. Raises Refusal."""
-    with failing_as("cannot list the pod ranges", ON_A_MASTER):
-        return uses(_ranges(config, call(config, "GET", SYSTEM)), config.node_prefix, list(_nodes(config)))
+    with translate_api_errors("cannot list the pod ranges", MASTER_HINT):
+        return count_usage(
+            _ranges(config, call(config, "GET", NAMESPACE_PATH)), config.node_prefix, list(_nodes(config))
+        )
 
 
-def add(config: Config, text: str, warn: Callable[[str], None] = ignore, restore: bool = False) -> Use:
+def add(config: Config, text: str, warn: Callable[[str], None] = ignore, restore: bool = False) -> RangeUsage:
     """Add a pod range. `restore` allows one that was lost while Nodes still use it. Raises Refusal."""
     try:
         network = parse_range(text)
     except ValueError as error:
         raise Refusal(str(error), "use an unused private range, such as 10.245.0.0/16") from None
-    with failing_as(f"cannot add {network}", ON_A_MASTER):
-        system = call(config, "GET", SYSTEM)
+    with translate_api_errors(f"cannot add {network}", MASTER_HINT):
+        system = call(config, "GET", NAMESPACE_PATH)
         _check_ranges(config, network, _ranges(config, system))
         _check_nodes(config, network, restore)
         _check_routes(config, network, warn)
         annotations = system["metadata"].setdefault("annotations", {})
         annotations[ANNOTATION] = ",".join(map(str, (*added_ranges(system), network)))
-        call(config, "PUT", SYSTEM, system)
-    return uses([network], config.node_prefix, [])[0]
+        call(config, "PUT", NAMESPACE_PATH, system)
+    return count_usage([network], config.node_prefix, [])[0]
 
 
 def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Network]) -> None:
@@ -65,7 +67,7 @@ def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Net
     taken = {each: "the reserved range" for each in RESERVED} | dict.fromkeys(ranges, "the pod range")
     for other, what in (taken | dict.fromkeys(_service_ranges(config), "the Service range")).items():
         if network.overlaps(other):
-            raise Refusal(f"{network} overlaps {what} {other}", ANOTHER)
+            raise Refusal(f"{network} overlaps {what} {other}", OTHER_RANGE_HINT)
 
 
 def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
@@ -73,12 +75,16 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore) if address in network]:
-            raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", ANOTHER)
+            raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
         # Earlier releases reserved a Node's subnet only within a known range, so others could be assigned twice.
         for own in (own for own in _ranges_of(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):
-                hint = f"{ANOTHER}, or --restore if this one was added before and lost" if may_be_reserved else ANOTHER
+                hint = (
+                    f"{OTHER_RANGE_HINT}, or --restore if this one was added before and lost"
+                    if may_be_reserved
+                    else OTHER_RANGE_HINT
+                )
                 raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", hint)
         if _ranges_of(node) and KNARR_NODE in annotations and FOLLOWS not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
@@ -89,27 +95,30 @@ def _check_routes(config: Config, network: IPv4Network, warn: Callable[[str], No
 
     found = overlapping_routes({"the range": str(network)}) if config.real and config.cri is None else []
     if errors := [each.message for each in found if each.status == "error"]:
-        raise Refusal(errors[0], ANOTHER)
+        raise Refusal(errors[0], OTHER_RANGE_HINT)
     for each in found:
         warn(f"warning: {each.message}")
 
 
-def uses(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence[Object]) -> list[Use]:
+def count_usage(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence[Object]) -> list[RangeUsage]:
     given = [own for node in nodes for own in _ranges_of(node)]
     usable = [network for network in ranges if network.prefixlen <= node_prefix]
-    return [Use(each, sum(own.subnet_of(each) for own in given), 1 << node_prefix - each.prefixlen) for each in usable]
+    return [
+        RangeUsage(each, sum(own.subnet_of(each) for own in given), 1 << node_prefix - each.prefixlen)
+        for each in usable
+    ]
 
 
 def shortage(config: Config) -> dict[str, int] | None:
     """The numbers of taken and of all node ranges if they are running out; None otherwise, or if that is unknown."""
     try:
-        ranges = _ranges(config, call(config, "GET", SYSTEM, seconds=SECONDS_MAX))
-        capacity = sum(each.capacity for each in uses(ranges, config.node_prefix, []))
+        ranges = _ranges(config, call(config, "GET", NAMESPACE_PATH, seconds=SECONDS_MAX))
+        capacity = sum(each.capacity for each in count_usage(ranges, config.node_prefix, []))
         page = call(config, "GET", "/api/v1/nodes?limit=1", seconds=SECONDS_MAX)
         # Not every Node has a range, but counting them is far cheaper than listing them.
         if len(page["items"]) + page["metadata"].get("remainingItemCount", 0) < capacity * WARNING_SHARE:
             return None
-        taken = sum(each.nodes for each in uses(ranges, config.node_prefix, list(_nodes(config))))
+        taken = sum(each.nodes for each in count_usage(ranges, config.node_prefix, list(_nodes(config))))
     except (ApiError, Refusal):
         return None
     return {"taken": taken, "capacity": capacity} if taken >= capacity * WARNING_SHARE else None

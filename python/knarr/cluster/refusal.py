@@ -31,7 +31,7 @@ class Refusal(Exception):
         return f"error: {self.message}" + (f"\nhint: {self.hint}" if self.hint else "")
 
 
-def refused_by_machine(cause: OSError, fallback: str | os.PathLike[str] = "") -> Refusal:
+def os_error_refusal(cause: OSError, fallback: str | os.PathLike[str] = "") -> Refusal:
     """Convert a system error to a message for the user. `fallback` is the path to show if the error has none."""
     named: str | bytes | os.PathLike[str] = fallback if cause.filename is None else cause.filename
     why = cause.strerror or str(cause)

@@ -14,11 +14,11 @@ from fnmatch import fnmatchcase
 from urllib.parse import urlencode
 
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, NotFound
-from knarr.cluster.api.admin_client import call, failing_as, failing_tasks, group, require_master
+from knarr.cluster.api.admin_client import call, failing_tasks, get_members, require_master, translate_api_errors
 from knarr.cluster.config import Config
 from knarr.cluster.hosts import tokens
 from knarr.cluster.pki import keyring, rotation_state
-from knarr.cluster.pki.prepare import alone
+from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.pki.rotation_state import (
     ANNOTATION,
     CA,
@@ -42,7 +42,7 @@ from knarr.kits.objects import Object
 from knarr.kits.text.timestamps import format_time, parse_time
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
-FOLLOWED = "followed"  # The Secret's key with SERIAL:TIME, the time when all hosts had reached `renewed`.
+FOLLOWED_KEY = "followed"  # The Secret's key with SERIAL:TIME, the time when all hosts had reached `renewed`.
 ROTATION_LEVEL = 5  # the feature level whose masters follow a rotation
 PAGE = 500
 POLL_SECONDS = 0.25
@@ -53,7 +53,9 @@ OUTCOMES = {
     RENEWED: "hosts and pods have new credentials",
     RETIRED: "the old keys are no longer accepted",
 }
-BEHIND = "start the host, remove it with `knarr host remove NAME`, or leave out a node or an object with --skip NAME"
+LAGGARD_HINT = (
+    "start the host, remove it with `knarr host remove NAME`, or leave out a node or an object with --skip NAME"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +71,7 @@ class Laggard:
 
 
 @dataclass(frozen=True, slots=True)
-class Published:
+class PublishedState:
     """The newest state that this master can verify."""
 
     secret: Object | None  # None if the Secret does not exist.
@@ -77,27 +79,27 @@ class Published:
     is_lost: bool = False  # The Secret lacks the state, so `state` is this master's copy.
 
 
-def published(config: Config) -> Published:
+def read_published(config: Config) -> PublishedState:
     """Raises ApiError, Refusal."""
     require_master(config)
     pki = config.paths.pki
-    own = rotation_state.own(pki)  # Read it first, so that a race cannot make it newer than the Secret.
+    own = rotation_state.read_local(pki)  # Read it first, so that a race cannot make it newer than the Secret.
     try:
         secret = call(config, "GET", f"{SECRETS}/{SECRET}")
     except NotFound:
         secret = None
     document = rotation_state.document_in(secret)
     try:
-        is_own = document == rotation_state.own_document(pki)
-        state = rotation_state.parsed(document) if is_own else keyring.verified(pki, document)
+        is_own = document == rotation_state.local_document(pki)
+        state = rotation_state.parse(document) if is_own else keyring.verify_state(pki, document)
     except ValueError:
         state = None
     if own is not None and (state is None or state.serial < own.serial):
-        return Published(secret, own, is_lost=True)
-    return Published(secret, state)
+        return PublishedState(secret, own, is_lost=True)
+    return PublishedState(secret, state)
 
 
-def _write(config: Config, found: Published, data: dict[str, str]) -> None:
+def _write(config: Config, found: PublishedState, data: dict[str, str]) -> None:
     """Raises Conflict or AlreadyExists if the Secret has changed since it was read."""
     if found.secret is None:
         body = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": SECRET}, "stringData": data}
@@ -106,7 +108,7 @@ def _write(config: Config, found: Published, data: dict[str, str]) -> None:
         call(config, "PUT", f"{SECRETS}/{SECRET}", found.secret | {"stringData": data})
 
 
-def _listed(config: Config, path: str, **query: str) -> Iterator[Object]:
+def _list_all(config: Config, path: str, **query: str) -> Iterator[Object]:
     while True:
         page = call(config, "GET", f"{path}?{urlencode(query | {'limit': str(PAGE)})}")
         yield from page["items"]
@@ -137,26 +139,26 @@ def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
         return f"{item['metadata']['namespace']}/{item['metadata']['name']}"
 
     if CA in state.keys:
-        namespaces = _listed(config, "/api/v1/namespaces", fieldSelector="status.phase=Terminating")
+        namespaces = _list_all(config, "/api/v1/namespaces", fieldSelector="status.phase=Terminating")
         ending = {each["metadata"]["name"] for each in namespaces}
-        for item in _listed(config, "/api/v1/configmaps", fieldSelector="metadata.name=kube-root-ca.crt"):
+        for item in _list_all(config, "/api/v1/configmaps", fieldSelector="metadata.name=kube-root-ca.crt"):
             is_current = (item.get("data") or {}).get("ca.crt") == "".join(state.authorities)
             if not is_current and item["metadata"]["namespace"] not in ending:
                 yield Laggard("ConfigMap", name(item), "is not updated")
     if old := state.old_token_keys:
-        for item in _listed(config, "/api/v1/secrets", fieldSelector="type=kubernetes.io/service-account-token"):
+        for item in _list_all(config, "/api/v1/secrets", fieldSelector="type=kubernetes.io/service-account-token"):
             if key_id_of_secret((item.get("data") or {}).get("token")) in old:
                 yield Laggard("Secret", name(item), "is immutable" if item.get("immutable") else "has an old token")
 
 
-def behind(config: Config, state: Rotation, skipped: Sequence[str] = ()) -> list[Laggard]:
+def find_laggards(config: Config, state: Rotation, skipped: Sequence[str] = ()) -> list[Laggard]:
     """`skipped` has patterns of names to ignore; masters cannot be skipped. Raises ApiError, Refusal."""
 
     def counts(each: Laggard) -> bool:
         return each.kind == "master" or not any(fnmatchcase(each.name, pattern) for pattern in skipped)
 
-    masters = {each["name"] for each in group(config)["members"]}
-    nodes = list(_listed(config, "/api/v1/nodes"))
+    masters = {each["name"] for each in get_members(config)["members"]}
+    nodes = list(_list_all(config, "/api/v1/nodes"))
     if config.store:  # On etcd, only running masters are members.
         masters |= {each["metadata"]["name"] for each in nodes if CONTROL_PLANE in each["metadata"].get("labels", {})}
     hosts = list(filter(counts, hosts_behind(nodes, masters, state.serial)))
@@ -169,7 +171,7 @@ def _summary(laggards: Sequence[Laggard]) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Driver:
+class RotationDriver:
     """Advances a rotation."""
 
     config: Config
@@ -183,9 +185,9 @@ class Driver:
         keys = [key for key in KEYS if key in keys]
         state = self._read()
         if state is None or state.stage == RETIRED:
-            if not self.config.store and group(self.config)["standing"]["level"] < ROTATION_LEVEL:
+            if not self.config.store and get_members(self.config)["standing"]["level"] < ROTATION_LEVEL:
                 raise Refusal("a master runs an older version of knarr", "upgrade all masters first")
-            with alone(self.config.paths.data_dir):
+            with lock_directory(self.config.paths.data_dir):
                 first = keyring.first_stage(self.config.paths.pki, keys or KEYS, state)
             state = self._publish(state, first)
         if keys and keys != state.keys:
@@ -221,8 +223,8 @@ class Driver:
         return state
 
     def _read(self) -> Rotation | None:
-        with failing_as("cannot read the state of the keys"):
-            return published(self.config).state
+        with translate_api_errors("cannot read the state of the keys"):
+            return read_published(self.config).state
 
     def _wait(self, what: str, pending: Callable[[], str], hint: str, deadline: Deadline) -> None:
         """Wait, and retry after errors, because this host's certificates and the leader may be changing."""
@@ -242,12 +244,12 @@ class Driver:
         result = [state]
 
         def pending() -> str:
-            found = published(self.config)
+            found = read_published(self.config)
             if found.state is not None and found.state != before:
                 result[0] = found.state  # another command was faster, or our response was lost
                 return ""
             try:
-                _write(self.config, found, {FIELD: keyring.signed(self.config.paths.pki, state)})
+                _write(self.config, found, {FIELD: keyring.sign_state(self.config.paths.pki, state)})
             except (AlreadyExists, Conflict):
                 return "somebody else is writing it"
             return ""
@@ -259,16 +261,16 @@ class Driver:
         deadline = Deadline(self.seconds)
 
         def pending() -> str:
-            found = published(self.config)
+            found = read_published(self.config)
             if found.is_lost:
-                _write(self.config, found, {FIELD: rotation_state.own_document(self.config.paths.pki)})
+                _write(self.config, found, {FIELD: rotation_state.local_document(self.config.paths.pki)})
             if found.state is not None and found.state.serial > state.serial:
                 return ""  # Another command has already finished this stage.
-            laggards = behind(self.config, state, self.skipped)
+            laggards = find_laggards(self.config, state, self.skipped)
             deadline.progress(len(laggards))
             return _summary(laggards)
 
-        self._wait(f"the stage {state.stage}", pending, f"{BEHIND}; then run the command again", deadline)
+        self._wait(f"the stage {state.stage}", pending, f"{LAGGARD_HINT}; then run the command again", deadline)
         if not quiet:
             self.say(f"{state.stage}: {OUTCOMES[state.stage]}")
 
@@ -277,12 +279,12 @@ class Driver:
         since = [int(time.time())]
 
         def pending() -> str:
-            found = published(self.config)
-            serial, _, known = rotation_state.value_in(found.secret, FOLLOWED).partition(":")
+            found = read_published(self.config)
+            serial, _, known = rotation_state.secret_value(found.secret, FOLLOWED_KEY).partition(":")
             if serial == str(state.serial) and known.isdecimal():
                 since[0] = min(int(known), since[0])
             else:
-                _write(self.config, found, {FOLLOWED: f"{state.serial}:{since[0]}"})
+                _write(self.config, found, {FOLLOWED_KEY: f"{state.serial}:{since[0]}"})
             return ""
 
         self._wait(f"the Secret {NAMESPACE}/{SECRET}", pending, "see `knarr status`", Deadline(self.seconds))
@@ -290,22 +292,24 @@ class Driver:
 
     def _delete_join_tokens(self, state: Rotation) -> None:
         """Whoever had the old keys may know the join tokens, and could get new credentials with them."""
-        with failing_as("cannot list the tokens"):
-            found = list(_listed(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
+        with translate_api_errors("cannot list the tokens"):
+            found = list(_list_all(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
         for secret in found:
             created = parse_time(secret["metadata"]["creationTimestamp"]).timestamp()
-            if created <= state.started and (token := tokens.read(secret)) is not None:
-                with failing_as(f"cannot delete the token {token.id}"), suppress(NotFound):
+            if created <= state.started and (token := tokens.parse_secret(secret)) is not None:
+                with translate_api_errors(f"cannot delete the token {token.id}"), suppress(NotFound):
                     call(self.config, "DELETE", f"{SECRETS}/{secret['metadata']['name']}")
                 self.say(f"join token {token.id} deleted")
 
 
 def status(config: Config) -> Object:
     """As printed by `knarr keys status -o json`. Raises Refusal."""
-    with failing_as("cannot read the state of the keys"):
-        state = published(config).state
+    with translate_api_errors("cannot read the state of the keys"):
+        state = read_published(config).state
         if state is None:
             return {"stage": None, "keys": [], "started": None, "behind": []}
-        laggards = [{"kind": each.kind, "name": each.name, "reason": each.reason} for each in behind(config, state)]
+        laggards = [
+            {"kind": each.kind, "name": each.name, "reason": each.reason} for each in find_laggards(config, state)
+        ]
     started = format_time(state.started)
     return {"stage": state.stage, "keys": state.keys, "started": started, "behind": laggards}

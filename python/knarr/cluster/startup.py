@@ -17,17 +17,17 @@ from typing import Any
 
 from knarr.cluster import address
 from knarr.cluster.api import masters
-from knarr.cluster.config import DEFAULTS, Config, is_given, load, remembered, resolved, settle
+from knarr.cluster.config import DEFAULTS, Config, is_given, load, resolve_data_dir, saved_settings, settle
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, config_file, declarations, log_config, security
 from knarr.cluster.settings.config_file import ConfigFile
 from knarr.cluster.settings.setting import describe, flag_of
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.settings.validation import validate
 from knarr.cluster.waiting import Say
 
 
 @dataclass(frozen=True, slots=True)
-class Requested:
+class RequestedSettings:
     """The flags, merged with the configuration file."""
 
     data_dir: str
@@ -43,20 +43,20 @@ class Requested:
             flag = next((each for each in re.findall(r"--[a-z-]+", error.message) if each in self.origins), None)
             if flag is None:
                 raise
-            message = error.message.replace(flag, config_file.spelling(flag[2:]), 1)
+            message = error.message.replace(flag, config_file.documented_key(flag[2:]), 1)
             raise Refusal(f"{self.origins[flag]}: {message}", error.hint) from None
 
 
-def requested(data_dir: str | None, path: str | None, flags: Mapping[str, Any], say: Say) -> Requested:
+def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, Any], say: Say) -> RequestedSettings:
     """Merge the flags with the configuration file. `path` is the value of --config. Raises Refusal."""
-    directory = resolved(data_dir)
+    directory = resolve_data_dir(data_dir)
     given = {name: value for name, value in flags.items() if is_given(value)}
-    saved = remembered(directory)
+    saved = saved_settings(directory)
     last_path = saved.get("config_file")
     if path is None and last_path and last_path != config_file.DEFAULT_PATH:
         if not os.path.exists(last_path):  # /tmp after a reboot, for example
             say(f"warning: {last_path} is gone; using the settings that it had at the last start")
-            return Requested(directory, given, {})
+            return RequestedSettings(directory, given, {})
         path = last_path
     file = host_file(directory) if path is None else config_file.read(path)
     used, origins, overridden = {}, {}, []
@@ -71,7 +71,7 @@ def requested(data_dir: str | None, path: str | None, flags: Mapping[str, Any], 
         elif name in DEFAULTS:
             overridden.append(entry)
     source = {"config_file": file.path, "file_fields": tuple(used), "overridden": tuple(overridden)}
-    return Requested(directory, {**used, **given, **source}, origins)
+    return RequestedSettings(directory, {**used, **given, **source}, origins)
 
 
 def host_file(directory: str) -> ConfigFile:
@@ -82,11 +82,11 @@ def host_file(directory: str) -> ConfigFile:
     return config_file.read(path)
 
 
-def configure(request: Requested, say: Say) -> Config:
+def configure(request: RequestedSettings, say: Say) -> Config:
     """The settings to start with. Raises Refusal."""
     with request.locating_errors():
         config = security.with_files_read(settle(request.data_dir, request.values), say)
-        if not remembered(request.data_dir):
+        if not saved_settings(request.data_dir):
             if "server" in request.values:
                 raise Refusal("--server is set, but this host has not joined that cluster", "run `knarr join`")
             for name in ("token", "ca_hash"):
@@ -106,21 +106,21 @@ def configure(request: Requested, say: Say) -> Config:
         say(f"warning: {request.origins['--server']}: server has no effect, because this host created its cluster")
     for name in declarations.sticky_fields(joined=bool(before.join)):
         if name in before.file_fields and name not in (*config.file_fields, *request.values):
-            key, value = config_file.spelling(flag_of(name)[2:]), describe(getattr(config, name))
+            key, value = config_file.documented_key(flag_of(name)[2:]), describe(getattr(config, name))
             say(f"warning: {key} is no longer in the file, but stays {value}")
     for name in declarations.SHARED:
         if getattr(config, name) != getattr(before, name):
             say(f"warning: {flag_of(name)} changes on this host only; make the same change on all other hosts")
-    if config.master and len(masters.known(config)) > 1:
+    if config.master and len(masters.known_addresses(config)) > 1:
         for flag in config.differing_flags(before):
             if any(flag == f"--{each.key}" for each in declarations.SECURITY):
                 say(f"warning: {flag} changes on this master only; make the same change on all other masters")
     return with_current_address(config, say)
 
 
-def preview(request: Requested, say: Say) -> Config:
+def preview(request: RequestedSettings, say: Say) -> Config:
     """Like `configure`, but also for a host that is about to join."""
-    if "server" not in request.values or remembered(request.data_dir):
+    if "server" not in request.values or saved_settings(request.data_dir):
         return configure(request, say)
     role = "master" if request.values.get("master") else "node"
     with request.locating_errors():
@@ -139,15 +139,15 @@ def with_current_address(config: Config, say: Say) -> Config:
     if current is None:
         return config
     say(f"warning: {lost}; using {current}" if is_lost else f"this host has a network now; using {current}")
-    return checked(dataclasses.replace(config, node_ip=current))
+    return validate(dataclasses.replace(config, node_ip=current))
 
 
 def detected_address(config: Config) -> str | None:
     """The address that this host would move to: the one towards other masters, else that of the default route, else
     its only one. None if that is loopback or of another family."""
-    hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known(config)]
+    hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known_addresses(config)]
     others = [host for host in hosts if not config.master or host != config.node_ip]
-    found = address.routed_address([*others, *address.ELSEWHERE])
+    found = address.routed_address([*others, *address.DEFAULT_ROUTE_PROBES])
     if found is None and len(own := address.link_addresses()) == 1:
         found = own[0]
     if found is None or address.is_loopback(found) or (":" in found) != (":" in config.node_ip):

@@ -21,7 +21,7 @@ from knarr.cluster.hosts.recovery import begin_group
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_settings
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import role_of, supervisor_of
 from knarr.cluster.waiting import Say
 
@@ -55,7 +55,7 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
         key: str(Path(value).absolute()) for key, value in given.items() if value and key in store_settings.FILES
     }
     prefix = given.get("store_prefix") or config.store_prefix
-    moved = checked(
+    moved = validate(
         dataclasses.replace(config, store=target, store_prefix=prefix, store_cluster=secrets.token_hex(8), **files)
     )
     if problem := store_guard.local_problem(config):
@@ -78,7 +78,7 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
     moved.save()
     how = "each with its revision" if kept else "with new revisions, because others use this etcd"
     say(f"{records} records copied and compared in {time.monotonic() - begun:.1f} s, {how}; revision {revision}")
-    say(f"start the cluster with `knarr up`; the old data is in {old(config)}")
+    say(f"start the cluster with `knarr up`; the old data is in {old_store_path(config)}")
 
 
 def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -> None:
@@ -118,7 +118,7 @@ def from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -
         raise Refusal(str(cause), "the data in etcd is unchanged") from None
     finally:
         saved.unlink(missing_ok=True)
-    with_defaults(config, store_settings.EXTERNAL).save()
+    with_defaults(config, store_settings.ETCD_FIELDS).save()
     begin_group(config, group_record.successor(new_id, latest_group(config)), [])
     took = f"{time.monotonic() - begun:.1f} s"
     say(f"{records} records copied and compared in {took}, each with its revision; revision {revision}")
@@ -130,7 +130,7 @@ def latest_group(config: Config) -> Group | None:
     return None if record is None else record.latest
 
 
-def old(config: Config) -> Path:
+def old_store_path(config: Config) -> Path:
     return config.paths.store.with_name("store.old")
 
 
@@ -140,6 +140,6 @@ def put_aside(config: Config) -> None:
         config.paths.external.unlink()
         config.paths.store.rmdir()
         return
-    if old(config).exists():
-        raise Refusal(f"{old(config)} exists from an earlier copy", "delete or move it")
-    config.paths.store.rename(old(config))
+    if old_store_path(config).exists():
+        raise Refusal(f"{old_store_path(config)} exists from an earlier copy", "delete or move it")
+    config.paths.store.rename(old_store_path(config))

@@ -13,8 +13,8 @@ from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 
-REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"
-RESCUED = "rescued"  # This empty file marks a store whose snapshot was written from memory, and is complete.
+REPLACE_HINT = f"to replace this master's store, {JOIN_AS_MASTER}"
+RESCUE_MARKER = "rescued"  # This empty file marks a store whose snapshot was written from memory, and is complete.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -52,13 +52,13 @@ class StoreFiles:
         return not has_gap and (self.snapshot is not None or self.segments[0] == earlier.segments[0])
 
 
-def cure(config: Config) -> str:
+def repair_hint(config: Config) -> str:
     """What to do about a store that cannot be used."""
-    if peers.fellow_masters(config):
-        return f"{REPLACE}. If no master works, see docs/recovery.md"
+    if peers.peer_addresses(config):
+        return f"{REPLACE_HINT}. If no master works, see docs/recovery.md"
     if is_rescued(config):
         return "the server has saved its data from memory: run `knarr recover --force-new-cluster` to go on with it"
-    newest = backup_state.newest(config)
+    newest = backup_state.newest_path(config)
     hint = "put the store back, or run `knarr snapshot restore FILE`"
     hint += f" with the newest backup, {newest}" if newest else " with a backup"
     if has_data(config):
@@ -67,7 +67,7 @@ def cure(config: Config) -> str:
 
 
 def is_rescued(config: Config) -> bool:
-    return (config.paths.store / RESCUED).exists() and has_data(config)
+    return (config.paths.store / RESCUE_MARKER).exists() and has_data(config)
 
 
 def has_data(config: Config) -> bool:
@@ -86,9 +86,9 @@ def local_problem(config: Config) -> Refusal | None:
         return None
     record, paths = group_record.read(config), config.paths
     if record is not None and record.superseded_by is not None:
-        return superseded(record)
+        return superseded_error(record)
     if record is not None and record.removed:
-        return removed()
+        return removed_error()
     if config.store:
         return None
     if record is None:  # a directory of an earlier release, or one that has lost its record too
@@ -97,20 +97,20 @@ def local_problem(config: Config) -> Refusal | None:
     elif record.member:
         is_lost = not has_data(config)
     else:  # a master that has only just joined has no store yet, and so no label
-        is_lost = (paths.store / group_record.LABEL).exists() and not has_log(config)
+        is_lost = (paths.store / group_record.LABEL_FILE).exists() and not has_log(config)
     if is_lost:
         what = "its files log-*.seg are" if paths.store.exists() else "it is"
-        return Refusal(f"this master has lost its data in {paths.store}: {what} missing", cure(config))
+        return Refusal(f"this master has lost its data in {paths.store}: {what} missing", repair_hint(config))
     return None
 
 
-def removed() -> Refusal:
+def removed_error() -> Refusal:
     return Refusal("this master was removed from the cluster", f"to add it again, {JOIN_AS_MASTER}")
 
 
-def superseded(record: Record) -> Refusal:
+def superseded_error(record: Record) -> Refusal:
     message = f"the cluster was recovered or restored without this master, and continues as {record.latest}"
-    return Refusal(message, REPLACE)
+    return Refusal(message, REPLACE_HINT)
 
 
 def check(config: Config) -> None:
@@ -121,18 +121,18 @@ def check(config: Config) -> None:
     if record is None:
         return
     moved_from = [record.address] if record.address not in ("", masters.own_address(config)) else []
-    found = peers.ask(config, [*peers.fellow_masters(config), *moved_from])
+    found = peers.probe(config, [*peers.peer_addresses(config), *moved_from])
     if later := peers.latest_after(record, found):
         record = dataclasses.replace(record, superseded_by=later.group)
         with suppress(OSError):  # on a full disk, the next start asks again
             group_record.write(config, record)
-        raise superseded(record)
+        raise superseded_error(record)
     for peer in found:
         if peer.address in moved_from and peer.group == record.group and peer.member == record.member:
-            raise copy_of(config.node_name, peer.address.rpartition(":")[0])
+            raise duplicate_error(config.node_name, peer.address.rpartition(":")[0])
 
 
-def copy_of(name: str, address: str) -> Refusal:
+def duplicate_error(name: str, address: str) -> Refusal:
     from knarr.agent.node.duplicate import copy_error
 
     error = copy_error(name, address)
@@ -147,7 +147,7 @@ def checkpoint(config: Config) -> tuple[int, int, int] | None:
     return int(record.group.id, 16), record.member, record.applied
 
 
-def stored_problem(config: Config) -> Refusal | None:
+def data_problem(config: Config) -> Refusal | None:
     """Open the store of a stopped master, and return why its data cannot be used."""
     from knarr import _core
 
@@ -159,5 +159,5 @@ def stored_problem(config: Config) -> Refusal | None:
         _core.Store.open(config.paths.store, checkpoint=checkpoint(config)).close()
     except OSError as cause:
         if getattr(cause, "unusable", False):
-            return Refusal(str(cause), cure(config))
+            return Refusal(str(cause), repair_hint(config))
     return None

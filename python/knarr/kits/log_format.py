@@ -8,10 +8,10 @@ import sys
 import time
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
-STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+RECORD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
-class Fields(logging.Formatter):
+class FieldFormatter(logging.Formatter):
     """A constant message followed by its fields: `watch expired resource=pods`.
 
     Messages, fields and exceptions may contain users' text. So control characters are escaped, and the lines of a
@@ -19,7 +19,7 @@ class Fields(logging.Formatter):
     """
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        fields = (f"{key}={quoted(value)}" for key, value in vars(record).items() if key not in STANDARD)
+        fields = (f"{key}={quote(value)}" for key, value in vars(record).items() if key not in RECORD_ATTRIBUTES)
         return printable(" ".join([super().formatMessage(record), *fields]))
 
     def format(self, record: logging.LogRecord) -> str:
@@ -30,7 +30,7 @@ def printable(text: str) -> str:
     return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
-def quoted(value: object) -> str:
+def quote(value: object) -> str:
     """A field's value, in quotes if it would not read as one word."""
     text = str(value)
     return json.dumps(text, ensure_ascii=False) if not text or any(c.isspace() or c in '"=' for c in text) else text
@@ -39,7 +39,7 @@ def quoted(value: object) -> str:
 def log_to_stderr() -> None:
     """Log in this format, unless the program has configured logging itself."""
     handler = logging.StreamHandler(sys.stderr)
-    formatter = Fields("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
+    formatter = FieldFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
     formatter.converter = time.gmtime
     handler.setFormatter(formatter)
     logging.basicConfig(level=logging.INFO, handlers=[handler])

@@ -45,22 +45,22 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
-_MEMORY: Final = "/dev/shm"
+_TMPFS: Final = "/dev/shm"
 _NEVER: Final = 100 * 365 * 86400  # seconds
 _JUMPS_MAX: Final = 50
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
 _UNTAINT_SECONDS_MAX: Final = 60
 # The interval between two checks for writes, how many checks in a row must find none, and the total time limit in
 # seconds.
-_LOOK, _QUIET_LOOKS, _SETTLE_MAX = 0.002, 3, 1.0
-_SOON: Final = 0.2  # Controllers delay a status write by half of this.
+_POLL_SECONDS, _QUIET_POLLS, _SETTLE_MAX = 0.002, 3, 1.0
+_PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
 _NAMES: Final = ("localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", _HOST, "10.96.0.1")
 _LEAVES: Final = (
     Leaf("apiserver", "kube-apiserver", names=_NAMES),
     Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
     Leaf("admin", "kubernetes-admin", "system:masters"),
 )
-_running_in: list[int] = []  # the process of each running Cluster
+_cluster_pids: list[int] = []  # the process of each running Cluster
 
 
 class Cluster:
@@ -91,12 +91,12 @@ class Cluster:
 
     def start(self) -> Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
-        if set(_running_in) - {os.getpid()}:  # its threads may have held locks, such as that of an import
+        if set(_cluster_pids) - {os.getpid()}:  # its threads may have held locks, such as that of an import
             raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
         with contextlib.ExitStack() as cleanup:
-            _running_in.append(os.getpid())
-            cleanup.callback(_running_in.remove, os.getpid())
-            folder = self._folder or cleanup.enter_context(in_memory())
+            _cluster_pids.append(os.getpid())
+            cleanup.callback(_cluster_pids.remove, os.getpid())
+            folder = self._folder or cleanup.enter_context(temporary_folder())
             config = self._prepare(folder)
             options = Options(
                 str(config.paths.store),
@@ -114,8 +114,8 @@ class Cluster:
             self.kubeconfig = config.paths.admin_kubeconfig
             config = Config(str(folder), "none", _HOST, server.port)
             kubeconfig.write(config, self.kubeconfig, f"server: {config.server_url}")
-            self._begin(config)
-            cleanup.callback(self._end)
+            self._start_loop(config)
+            cleanup.callback(self._stop_loop)
             self._cleanup = cleanup.pop_all()
         return self
 
@@ -187,10 +187,10 @@ class Cluster:
     def _settle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""
         end, quiet, last = time.monotonic() + _SETTLE_MAX, 0, -1
-        while quiet < _QUIET_LOOKS and time.monotonic() < end:
-            time.sleep(_LOOK)
+        while quiet < _QUIET_POLLS and time.monotonic() < end:
+            time.sleep(_POLL_SECONDS)
             revision = server.store.revision()
-            calm = revision == last and self.run(_until_next_timer()) > _SOON
+            calm = revision == last and self.run(_until_next_timer()) > _PENDING_TIMER_SECONDS
             quiet, last = (quiet + 1 if calm else 0), revision
 
     def _running(self) -> tuple[ApiServer, asyncio.AbstractEventLoop]:
@@ -212,7 +212,7 @@ class Cluster:
         host_certificates.ensure_front_proxy(config.paths.pki, authority, key)
         return config
 
-    def _begin(self, config: Config) -> None:
+    def _start_loop(self, config: Config) -> None:
         """Start the loop of controllers and nodes. The controllers catch up on their own."""
         self._stop = asyncio.Event()
         self._loop = loop = _Loop()
@@ -231,7 +231,7 @@ class Cluster:
         self._thread = threading.Thread(target=work, name="knarr-cluster", daemon=True)
         self._thread.start()
 
-    def _end(self) -> None:
+    def _stop_loop(self) -> None:
         if self._loop is None or self._thread is None:
             return
         if self._nodes is not None:
@@ -265,7 +265,7 @@ def _await_untainted(server: ApiServer, name: str) -> None:
             return
         if time.monotonic() > end:
             raise TimeoutError(f"node {name} still has the taint {_NOT_READY} after {_UNTAINT_SECONDS_MAX} s")
-        time.sleep(_LOOK)
+        time.sleep(_POLL_SECONDS)
 
 
 def ensure_account(server: ApiServer) -> None:
@@ -276,9 +276,9 @@ def ensure_account(server: ApiServer) -> None:
 
 
 @contextlib.contextmanager
-def in_memory() -> Any:
+def temporary_folder() -> Any:
     """A folder that is deleted at the end, even if this process is killed."""
-    place = _MEMORY if os.access(_MEMORY, os.W_OK) else None
+    place = _TMPFS if os.access(_TMPFS, os.W_OK) else None
     folder = tempfile.mkdtemp(prefix="knarr-", dir=place)
     # It reads until the other end of the pipe is closed. The kernel closes it whichever way a process ends.
     watcher = subprocess.Popen(

@@ -25,7 +25,7 @@ FAULTS = {
     "no-record": Fault("delete", {"cluster/store_guard.py": ("local_problem", "checkpoint")}),
     "old-masters-serve": Fault(
         "lose-two-masters",
-        {"cluster/api/peers.py": ("latest_after",), "cluster/roles/group_watch.py": ("GroupWatch._meet",)},
+        {"cluster/api/peers.py": ("latest_after",), "cluster/roles/group_watch.py": ("GroupWatch._observe_group",)},
     ),
 }
 

@@ -12,7 +12,7 @@ from knarr import _core
 from knarr.apiserver.encryption import manager
 from knarr.cluster.backup import snapshots
 from knarr.cluster.paths import Paths
-from knarr.cluster.pki.prepare import alone
+from knarr.cluster.pki.prepare import lock_directory
 from knarr.errors import Conflict, OpenError
 
 from tests.cluster.encryption.files import holders
@@ -110,15 +110,15 @@ def test_a_master_that_was_down_catches_up(group: list[Member]) -> None:
 
 
 def test_enabling_finds_what_backups_leave_and_waits_for_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    paths, attempts, locked = Paths(tmp_path), [], manager._locked_if_free
-    monkeypatch.setattr(manager, "_locked_if_free", lambda path: attempts.append(path) or locked(path))
+    paths, attempts, locked = Paths(tmp_path), [], manager._try_lock
+    monkeypatch.setattr(manager, "_try_lock", lambda path: attempts.append(path) or locked(path))
     draft, scratch = snapshots.draft_of(paths.backups / "killed.tar"), paths.snapshot_scratch
     draft.parent.mkdir()
     scratch.mkdir(parents=True)
     member = Member(tmp_path).start()
     try:
         fill(member)
-        with alone(scratch):
+        with lock_directory(scratch):
             assert member.manager.enable()
             eventually(lambda: len(attempts) > 1, step=0.01)
             assert not member.manager.status()["finished"]

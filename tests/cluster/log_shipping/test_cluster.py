@@ -31,7 +31,7 @@ def example(section, language):
 def test_the_examples_of_settings_and_forwarding_are_valid(tmp_path):
     def settings(section):
         (tmp_path / "config.yaml").write_text(example(section, "yaml"))
-        request = startup.requested(str(tmp_path), str(tmp_path / "config.yaml"), {"node_ip": "127.0.0.1"}, print)
+        request = startup.merge_settings(str(tmp_path), str(tmp_path / "config.yaml"), {"node_ip": "127.0.0.1"}, print)
         return log_config.log_settings(startup.configure(request, print))
 
     certificates(tmp_path)

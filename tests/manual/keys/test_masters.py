@@ -88,7 +88,7 @@ def caller_by_request(master: Cluster, directory: Path) -> Caller:
 
 
 def is_at(host: Cluster, name: str) -> bool:
-    state = rotation_state.own(host.data_dir / "pki")
+    state = rotation_state.read_local(host.data_dir / "pki")
     return state is not None and state.stage == name
 
 

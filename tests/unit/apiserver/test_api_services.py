@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from knarr.apiserver.aggregation.api_services import LOCAL, service_problem, with_availability
 from knarr.apiserver.aggregation.documents import from_legacy
-from knarr.apiserver.aggregation.registration import local_api_services, writes
+from knarr.apiserver.aggregation.registration import local_api_services, plan_writes
 
 REFERENCE = {"namespace": "n", "name": "s", "port": 443}
 PORT = {"name": "https", "port": 443}
@@ -41,7 +41,7 @@ def test_edits_of_local_api_services_are_undone_as_their_label_says() -> None:
     }
 
     def restored(existing: dict[str, Any], *, starting: bool) -> list[str]:
-        return sorted(body["metadata"]["name"] for _, body, _ in writes(desired, existing, starting=starting))
+        return sorted(body["metadata"]["name"] for _, body, _ in plan_writes(desired, existing, starting=starting))
 
     assert restored(edited, starting=False) == restored({}, starting=False) == ["v1.a.b"]
     assert restored(edited, starting=True) == restored({}, starting=True) == ["v1.a.b", "v1.apps"]

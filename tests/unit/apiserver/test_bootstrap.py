@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 from knarr import Cluster
-from knarr.apiserver.bootstrap.objects import mend, publish_client_ca
+from knarr.apiserver.bootstrap.objects import add_missing_entries, publish_client_ca
 
 from tests.support.polling import DEADLINE_SECONDS
 
@@ -28,16 +28,16 @@ def listed(found: dict[str, Any]) -> dict[str, Any]:
 
 
 def test_what_is_lacking_is_added_to_what_is_there() -> None:
-    mended = mend(listed(role(OWN, GET)), role(GET, LIST))
+    mended = add_missing_entries(listed(role(OWN, GET)), role(GET, LIST))
     assert mended == role(OWN, GET, LIST)
 
 
 def test_nothing_is_written_where_nothing_lacks() -> None:
-    assert mend(listed(role(OWN, GET)), role(GET)) is None
+    assert add_missing_entries(listed(role(OWN, GET)), role(GET)) is None
 
 
 def test_an_aggregated_role_is_the_controller_s() -> None:
-    assert mend(listed(role()), role(GET, aggregationRule={"clusterRoleSelectors": []})) is None
+    assert add_missing_entries(listed(role()), role(GET, aggregationRule={"clusterRoleSelectors": []})) is None
 
 
 def test_the_ca_of_clients_is_published_beside_what_others_have_added() -> None:

@@ -38,8 +38,8 @@ def definition(
     }
 
 
-def settled(given: dict[str, Any], others: list[custom_kinds.Summary]) -> dict[str, Any]:
-    status = custom_kinds.established(given, others, NOW)
+def settled(given: dict[str, Any], others: list[custom_kinds.AcceptedNames]) -> dict[str, Any]:
+    status = custom_kinds.desired_status(given, others, NOW)
     assert status is not None
     return given | {"status": given["status"] | status}
 
@@ -60,14 +60,14 @@ def test_free_names_are_accepted() -> None:
 
 def test_taken_names_are_shown() -> None:
     first = settled(definition(short=("bo",)), [])
-    second = settled(definition("ships", "Boat", ("bo", "sh")), [custom_kinds.summary(first)])
+    second = settled(definition("ships", "Boat", ("bo", "sh")), [custom_kinds.accepted_names(first)])
     accepted, established = second["status"]["conditions"]
     assert (accepted["status"], accepted["reason"]) == ("False", "ListKindConflict")
     assert accepted["message"] == '"BoatList" is already in use'
     assert (established["status"], established["reason"]) == ("False", "NotAccepted")
     assert second["status"]["acceptedNames"] == {"plural": "ships"}
     # another group's names are its own
-    elsewhere = custom_kinds.summary(first)._replace(group="river.example")
+    elsewhere = custom_kinds.accepted_names(first)._replace(group="river.example")
     assert settled(definition("ships", "Boat", ("bo",)), [elsewhere])["status"]["conditions"][0]["status"] == "True"
 
 
@@ -82,8 +82,10 @@ names = st.sampled_from(["a", "b", "c"])
 def test_a_name_has_one_owner(wanted: list[tuple[str, str, list[str]]]) -> None:
     made: list[dict[str, Any]] = []
     for plural, kind, short in wanted:
-        one = settled(definition(plural, kind.upper(), tuple(short)), [custom_kinds.summary(each) for each in made])
-        assert custom_kinds.established(one, [custom_kinds.summary(each) for each in made], "later") is None
+        one = settled(
+            definition(plural, kind.upper(), tuple(short)), [custom_kinds.accepted_names(each) for each in made]
+        )
+        assert custom_kinds.desired_status(one, [custom_kinds.accepted_names(each) for each in made], "later") is None
         made.append(one)
     owners: dict[str, set[str]] = {}
     for one in made:
@@ -113,7 +115,7 @@ def test_a_name_has_one_owner(wanted: list[tuple[str, str, list[str]]]) -> None:
 )
 def test_deprecated_versions_warn(versions: list[dict[str, Any]], warning: str) -> None:
     spec = definition()["spec"] | {"versions": [{"served": True} | each for each in versions]}
-    assert custom_kinds.deprecation(spec, spec["versions"][0]) == warning
+    assert custom_kinds.deprecation_warning(spec, spec["versions"][0]) == warning
 
 
 def test_a_definition_becomes_a_kind_for_each_version() -> None:

@@ -109,9 +109,9 @@ def test_groups() -> None:
 
 
 def test_aggregated() -> None:
-    core = discovery.aggregated(KINDS, True)
+    core = discovery.aggregated_discovery(KINDS, True)
     assert (core["apiVersion"], core["items"][0]["metadata"]) == ("apidiscovery.k8s.io/v2", {})
-    named = discovery.aggregated(KINDS, False, "v2beta1")
+    named = discovery.aggregated_discovery(KINDS, False, "v2beta1")
     assert named["apiVersion"] == "apidiscovery.k8s.io/v2beta1"
     assert named["items"][0] == {
         "metadata": {"name": "apps"},

@@ -11,7 +11,7 @@ from knarr.apiserver import running_pods, usage
 from knarr.apiserver.http import User
 from knarr.apiserver.routes import metrics
 from knarr.apiserver.running_pods import RunningPod
-from knarr.apiserver.usage import Usage, Use, between, hollow, read
+from knarr.apiserver.usage import ResourceUsage, UsageCache, hollow_usage, parse_sample, usage_between
 
 TEXT = """# HELP container_cpu_usage_seconds_total Cumulative cpu time
 # TYPE container_cpu_usage_seconds_total counter
@@ -25,23 +25,23 @@ pod_cpu_usage_seconds_total{{namespace="n",pod="p"}} {cpu} {ms}
 
 
 def sample(at: float, cpu: float, node: float, measured: float | None = None) -> usage.Sample:
-    return read(TEXT.format(cpu=cpu, node=node, ms=int((measured or at) * 1000)), at)
+    return parse_sample(TEXT.format(cpu=cpu, node=node, ms=int((measured or at) * 1000)), at)
 
 
 def test_cpu_is_divided_by_the_time_between_the_nodes_own_readings() -> None:
     first = sample(5.0, 10, 100, measured=1000)
-    assert between(first, sample(6.0, 15, 120, measured=1010)).node == Use(2_000_000_000, 2 << 20)
-    assert between(first, sample(6.0, 10, 100, measured=1000)).used == {}
+    assert usage_between(first, sample(6.0, 15, 120, measured=1010)).node == ResourceUsage(2_000_000_000, 2 << 20)
+    assert usage_between(first, sample(6.0, 10, 100, measured=1000)).used == {}
 
 
 def test_readings_from_before_and_after_the_clock_was_set_give_no_figures():
-    assert between(sample(5.0, 10, 100, measured=1), sample(6.0, 15, 120, measured=9e10)).used == {}
+    assert usage_between(sample(5.0, 10, 100, measured=1), sample(6.0, 15, 120, measured=9e10)).used == {}
 
 
 def test_cpu_is_the_difference_of_two_counters() -> None:
-    figures = between(sample(5.0, 10, 100), sample(10.0, 12.5, 110))
-    assert figures.used["n", "p", "c"] == Use(500_000_000, 1 << 20)
-    assert figures.node == Use(2_000_000_000, 2 << 20)
+    figures = usage_between(sample(5.0, 10, 100), sample(10.0, 12.5, 110))
+    assert figures.used["n", "p", "c"] == ResourceUsage(500_000_000, 1 << 20)
+    assert figures.node == ResourceUsage(2_000_000_000, 2 << 20)
 
 
 @pytest.mark.parametrize(
@@ -53,11 +53,11 @@ def test_cpu_is_the_difference_of_two_counters() -> None:
     ],
 )
 def test_an_invalid_line_is_skipped(line):
-    assert read(f"{line}\nnode_memory_working_set_bytes 7 5000\n", 1.0) == (1.0, {}, {("", "", ""): 7}, {})
+    assert parse_sample(f"{line}\nnode_memory_working_set_bytes 7 5000\n", 1.0) == (1.0, {}, {("", "", ""): 7}, {})
 
 
 def test_a_container_that_started_anew_has_no_figures_yet() -> None:
-    figures = between(sample(5.0, 10, 100), sample(10.0, 1, 110))
+    figures = usage_between(sample(5.0, 10, 100), sample(10.0, 1, 110))
     assert ("n", "p", "c") not in figures.used
     assert figures.node is not None
 
@@ -78,7 +78,7 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setattr(usage.time, "monotonic", lambda: now)
     monkeypatch.setattr(usage, "_in_background", lambda work: work())
-    figures = Usage(fetch, sleep)
+    figures = UsageCache(fetch, sleep)
     nodes = [{"metadata": {"name": name}} for name in ("here", "gone")]
     found = figures.of(nodes)
     assert set(found) == {"here"}
@@ -99,13 +99,13 @@ def test_nodes_are_asked_only_as_often_as_needed(monkeypatch: pytest.MonkeyPatch
 @pytest.mark.parametrize(
     ("annotations", "expected"),
     [
-        ({}, Use(1_000_000, 8 << 20)),
-        ({"knarr.dev/cpu": "250m", "knarr.dev/memory": "1Gi"}, Use(250_000_000, 1 << 30)),
-        ({"knarr.dev/cpu": "much"}, Use(1_000_000, 8 << 20)),
+        ({}, ResourceUsage(1_000_000, 8 << 20)),
+        ({"knarr.dev/cpu": "250m", "knarr.dev/memory": "1Gi"}, ResourceUsage(250_000_000, 1 << 30)),
+        ({"knarr.dev/cpu": "much"}, ResourceUsage(1_000_000, 8 << 20)),
     ],
 )
-def test_pods_on_hollow_nodes_use_what_they_say(annotations: dict[str, str], expected: Use) -> None:
-    assert hollow(annotations) == expected
+def test_pods_on_hollow_nodes_use_what_they_say(annotations: dict[str, str], expected: ResourceUsage) -> None:
+    assert hollow_usage(annotations) == expected
 
 
 def test_many_nodes_are_read_in_the_background_and_not_for_every_request(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -120,9 +120,9 @@ def test_many_nodes_are_read_in_the_background_and_not_for_every_request(monkeyp
 
     monkeypatch.setattr(usage, "time", SimpleNamespace(monotonic=lambda: now))
     monkeypatch.setattr(usage, "_READS_PER_SECOND", 2)
-    monkeypatch.setattr(usage, "_WAIT", 0.0)
+    monkeypatch.setattr(usage, "_WAIT_SECONDS", 0.0)
     monkeypatch.setattr(usage, "_in_background", threads.append)
-    figures, nodes = Usage(fetch, lambda _: None), [{"metadata": {"name": f"n{n}"}} for n in range(40)]
+    figures, nodes = UsageCache(fetch, lambda _: None), [{"metadata": {"name": f"n{n}"}} for n in range(40)]
     assert (request(), request(), len(reads)) == (0, 0, 0)
     threads.pop()()
     now += 19
@@ -144,7 +144,7 @@ def test_a_node_that_did_not_respond_delays_no_further_request(monkeypatch):
 
     monkeypatch.setattr(usage, "time", SimpleNamespace(monotonic=lambda: now))
     monkeypatch.setattr(usage, "_in_background", threads.append)
-    figures, nodes = Usage(fetch, lambda _: None), [{"metadata": {"name": "n"}}]
+    figures, nodes = UsageCache(fetch, lambda _: None), [{"metadata": {"name": "n"}}]
     assert (figures.of(nodes), figures.of(nodes), reads, threads) == ({}, {}, [1000.0], [])
     now += 10
     assert (figures.of(nodes), reads) == ({}, [1000.0])
@@ -154,14 +154,14 @@ def test_a_node_that_did_not_respond_delays_no_further_request(monkeypatch):
 
 def test_timestamp_and_window_are_those_of_the_nodes_readings():
     """The autoscaler ignores what was measured before a pod was Ready, and a kubelet's readings are seconds old."""
-    figures = between(sample(31.0, 10, 100, measured=20), sample(50.0, 15, 120, measured=35))
+    figures = usage_between(sample(31.0, 10, 100, measured=20), sample(50.0, 15, 120, measured=35))
     node = {"metadata": {"name": "n"}, "status": {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}}}
     pods = [RunningPod("n", name, "n", b"{}", ["c"], {}) for name in "pq"]
     server = SimpleNamespace(
         usage=SimpleNamespace(of=lambda _: {"n": figures}),
         local=SimpleNamespace(request=lambda *_, **__: {"items": [node]}),
     )
-    shown = [*metrics._nodes(server, [node]), *metrics._pods(server, pods)]
+    shown = [*metrics._node_metrics(server, [node]), *metrics._pod_metrics(server, pods)]
     assert [(each["metadata"]["name"], each["timestamp"], each["window"]) for each in shown] == [
         ("n", "1970-01-01T00:00:35Z", "15s"),
         ("p", "1970-01-01T00:00:35Z", "15s"),
@@ -175,7 +175,7 @@ def test_pod_metrics_decode_no_whole_pod(monkeypatch):
         cluster.client.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}})
         cluster.client.apply({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"}})
         for name in "abcd":
-            metadata = {"name": name, "labels": {"app": name}, "annotations": {usage.CPU: "7m"}}
+            metadata = {"name": name, "labels": {"app": name}, "annotations": {usage.CPU_ANNOTATION: "7m"}}
             spec = {"nodeName": "n", "containers": [{"name": "c", "image": "i"}]}
             cluster.client.create({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec})
         status = {"phase": "Running", "containerStatuses": [{"name": "c", "state": {"running": {}}}]}

@@ -5,13 +5,13 @@ from __future__ import annotations
 import logging
 
 import pytest
-from knarr.kits.log_format import Fields
+from knarr.kits.log_format import FieldFormatter
 
 FORGED = "x\n2030-01-01T00:00:00.000 INFO forged\r\x1b[2J\x85\u2028"
 
 
 def formatted(**fields: object) -> str:
-    return Fields("%(levelname)s %(message)s").format(logging.makeLogRecord({"levelname": "INFO", **fields}))
+    return FieldFormatter("%(levelname)s %(message)s").format(logging.makeLogRecord({"levelname": "INFO", **fields}))
 
 
 @pytest.mark.parametrize("fields", [{"msg": FORGED}, {"msg": "%s", "args": (FORGED,)}, {"msg": "m", "pod": FORGED}])

@@ -16,14 +16,14 @@ from pathlib import Path
 
 from knarr import _core
 from knarr.cluster.backup import backup_state, backups, snapshots
-from knarr.cluster.config import Config, load, remembered
+from knarr.cluster.config import Config, load, saved_settings
 from knarr.cluster.hosts.restore import restore_snapshot
 
 ABOUT = {"cluster": "1", "taken": "2026-01-01T00:00:00Z", "by": "a", "settings": {}}
 
 
 def saving(store_file: Path) -> Callable[[Config], tuple[dict, Path]]:
-    """In place of `snapshots.saved_store`."""
+    """In place of `snapshots.save_store`."""
     return lambda config: (ABOUT, Path(shutil.copy(store_file, config.paths.run / "snapshot-1")))
 
 
@@ -68,7 +68,7 @@ def kill_restores(config: Config) -> int:
 
     step = 0
     while is_killed(restore, step):
-        if not remembered(str(target)):
+        if not saved_settings(str(target)):
             restore()
         assert (target / "pki" / "ca.key").read_bytes() == (config.paths.pki / "ca.key").read_bytes(), step
         _core.Store.recover(target / "store", "b", "127.0.0.1:1")  # reads all of it, and starts no threads
@@ -78,5 +78,5 @@ def kill_restores(config: Config) -> int:
 
 
 if __name__ == "__main__":
-    snapshots.saved_store = saving(Path(sys.argv[3]))
+    snapshots.save_store = saving(Path(sys.argv[3]))
     print({"backup": kill_backups, "restore": kill_restores}[sys.argv[1]](load(sys.argv[2])))

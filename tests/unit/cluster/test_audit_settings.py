@@ -97,7 +97,7 @@ def test_flags_that_cannot_work_are_rejected(file, tmp_path, flags, expected):
     file.write_text(POLICY)
     valid = {"node_ip": "127.0.0.1", "audit_policy_file": str(file), "audit_log_path": str(tmp_path / "a.log")}
     with pytest.raises(Refusal, match=expected):
-        startup.configure(startup.Requested(str(tmp_path / "data"), valid | flags, {}), print)
+        startup.configure(startup.RequestedSettings(str(tmp_path / "data"), valid | flags, {}), print)
     assert not (tmp_path / "data").exists()
 
 
@@ -107,4 +107,4 @@ def test_the_log_cannot_be_a_file_with_another_purpose(file, tmp_path, name):
     (tmp_path / "link").symlink_to(file)
     flags = {"node_ip": "127.0.0.1", "audit_policy_file": str(file), "audit_log_path": str(tmp_path / name)}
     with pytest.raises(Refusal, match="has another purpose"):
-        startup.configure(startup.Requested(str(tmp_path / "data"), flags, {}), print)
+        startup.configure(startup.RequestedSettings(str(tmp_path / "data"), flags, {}), print)

@@ -70,7 +70,7 @@ def test_wrong_settings_are_refused(tmp_path: Path, given: dict, changes: dict, 
 def test_a_wrong_credentials_file_is_not_shown(tmp_path: Path, given: dict, text: str, error: str) -> None:
     (tmp_path / "keys").write_text(text)
     with pytest.raises(Refusal, match=error) as raised:
-        backup_s3_settings.access(given)
+        backup_s3_settings.load_access(given)
     assert "hunter2" not in raised.value.text()
 
 
@@ -101,17 +101,19 @@ def test_only_a_path_is_relative_to_the_configuration_file(tmp_path: Path, locat
 
 def test_an_error_does_not_repeat_the_response() -> None:
     body = "<Error><Code>InvalidToken</Code><Token-0>hunter2</Token-0></Error>"
-    assert backup_s3.reason(f"non-2xx status code: 400 Bad Request: {body}") == "400 Bad Request (InvalidToken)"
+    assert (
+        backup_s3.summarize_error(f"non-2xx status code: 400 Bad Request: {body}") == "400 Bad Request (InvalidToken)"
+    )
 
 
 def test_the_newest_backup_is_found_without_its_record(tmp_path: Path, given: dict) -> None:
     settle(str(tmp_path / "data"), given).save()
     config = load(str(tmp_path / "data"))
-    assert backup_state.newest(config) is None
+    assert backup_state.newest_path(config) is None
     config.paths.backups.mkdir()
     old, new = (config.paths.backups / f"knarr-a-2026010{day}T000000Z.tar" for day in (1, 2))
     old.touch()
     new.touch()
-    assert backup_state.newest(config) == str(new)
+    assert backup_state.newest_path(config) == str(new)
     backup_state.write(config, State((Backup("s3://bucket/a", 1, 1), Backup(f"{new}.deleted", 1, 2))))
-    assert backup_state.newest(config) == "s3://bucket/a"
+    assert backup_state.newest_path(config) == "s3://bucket/a"

@@ -46,7 +46,7 @@ def config(tmp_path: Path, store_file: Path, monkeypatch: pytest.MonkeyPatch) ->
     made.save()
     for name in snapshot_file.KEYS:
         write_private(made.paths.data_dir / name, f"the secret of {name}".encode())
-    monkeypatch.setattr(snapshots, "saved_store", kills.saving(store_file))
+    monkeypatch.setattr(snapshots, "save_store", kills.saving(store_file))
     return made
 
 
@@ -70,7 +70,7 @@ def test_a_backup_that_cannot_be_restored_is_reported_and_replaces_nothing(
     good = backups.make(config)
     (tmp_path / "cut").write_bytes(store_file.read_bytes()[:-5])
     with monkeypatch.context() as patch, pytest.raises(Refusal, match="cannot be restored"):
-        patch.setattr(snapshots, "saved_store", kills.saving(tmp_path / "cut"))
+        patch.setattr(snapshots, "save_store", kills.saving(tmp_path / "cut"))
         backups.make(config)
     assert list(config.paths.backups.iterdir()) == [Path(good.path)]
     status = backup_status.status(config)
@@ -109,10 +109,10 @@ def test_an_encrypted_backup_needs_one_of_its_keys(config: Config, tmp_path: Pat
         restore(file, tmp_path / "new")
     with pytest.raises(Refusal, match="was encrypted for another key"):
         restore(file, tmp_path / "new", age.new_identity())
-    assert snapshots.verify(file, snapshot_file.identities_in(tmp_path / "key"))["by"] == "a"
+    assert snapshots.verify(file, snapshot_file.read_identities(tmp_path / "key"))["by"] == "a"
     assert restore(file, tmp_path / "new", IDENTITY).snapshot_recipients == (RECIPIENT, other)
     with pytest.raises(Refusal, match="line 1: expected a private key"):
-        snapshot_file.identities_in(file)
+        snapshot_file.read_identities(file)
 
 
 def test_a_restored_master_has_the_security_settings_unless_others_are_given(config: Config, tmp_path: Path) -> None:
@@ -171,7 +171,7 @@ def test_a_key_on_another_mount_is_not_copied_into_the_data_directory(config: Co
 def test_when_the_next_backup_is_due(config: Config, schedule: str, last: int | None, due: int) -> None:
     config = dataclasses.replace(config, snapshot_schedule_cron=schedule)
     state = State((Backup("", 1, last),) if last else ())
-    assert backup_state.scheduled(config, state, 100_000, 101_000) == due
+    assert backup_state.next_backup_time(config, state, 100_000, 101_000) == due
     assert [backup_state.is_overdue(config, state, 100_000, due + late) for late in (3000, 4000)] == [False, True]
 
 
@@ -195,7 +195,7 @@ def test_wrong_settings_are_rejected(tmp_path: Path, given: dict, error: str) ->
 def test_a_failed_backup_of_the_user_is_tried_again_before_the_next_scheduled_one(config: Config) -> None:
     config = dataclasses.replace(config, snapshot_schedule_cron="@every 6h")
     state = State((Backup("", 1, 100_000),), error="no space", failed=101_000)
-    assert backup_state.scheduled(config, state, 90_000, 101_001) == 101_300
+    assert backup_state.next_backup_time(config, state, 90_000, 101_001) == 101_300
 
 
 def test_the_status_says_when_the_last_backup_is_gone(config: Config) -> None:
@@ -210,7 +210,7 @@ def test_the_server_is_not_asked_for_a_copy_that_would_fill_its_disk(
 ) -> None:
     monkeypatch.undo()
     size = shutil.disk_usage(config.data_dir).total
-    monkeypatch.setattr(snapshots, "group", lambda _config: {"cluster": "1", "live_bytes": size})
+    monkeypatch.setattr(snapshots, "get_members", lambda _config: {"cluster": "1", "live_bytes": size})
     monkeypatch.setattr(snapshots, "call", lambda *_request: pytest.fail("the server was asked"))
     with pytest.raises(Refusal, match="no space left"):
         backups.make(config)
@@ -226,7 +226,7 @@ def test_only_a_master_that_has_caught_up_makes_backups(
         return {"file": shutil.copy(store_file, config.paths.run / "snapshot-1")}
 
     monkeypatch.undo()
-    monkeypatch.setattr(snapshots, "group", lambda _config: {"cluster": "1", "live_bytes": 1, "standing": standing})
+    monkeypatch.setattr(snapshots, "get_members", lambda _config: {"cluster": "1", "live_bytes": 1, "standing": standing})
     monkeypatch.setattr(snapshots, "call", call)
     good = backups.make(config)
     assert methods == ["GET", "POST"]

@@ -13,7 +13,7 @@ import pytest
 from knarr.agent.node.pressure import THRESHOLDS
 from knarr.cluster import address, lifecycle, startup
 from knarr.cluster.api import masters
-from knarr.cluster.config import Config, is_primary, load, resolved, settle
+from knarr.cluster.config import Config, is_primary, load, resolve_data_dir, settle
 from knarr.cluster.hosts import join_request
 from knarr.cluster.pki.prepare import forget_previous_address
 from knarr.cluster.refusal import Refusal
@@ -33,7 +33,7 @@ class Machine:
         if text is not None:
             (path or self.file).write_text(text)
         self.warnings.clear()
-        request = startup.requested(self.data_dir, str(path) if path else None, flags, self.warnings.append)
+        request = startup.merge_settings(self.data_dir, str(path) if path else None, flags, self.warnings.append)
         config = startup.configure(request, self.warnings.append)
         forget_previous_address(config)
         config.save()
@@ -54,8 +54,11 @@ def test_the_documented_example_is_read(machine: Machine) -> None:
     page = (Path(__file__).parents[3] / "docs" / "configuration.md").read_text()
     config = machine.start(re.findall(r"```yaml\n(.*?)```", page, re.S)[0])
     assert (config.max_pods, config.pod_max_pids, config.node_ports) == (200, 4096, (20000, 22767))
-    assert node_settings.reserved(config.system_reserved) == {"cpu": "500m", "memory": "512Mi"}
-    assert node_settings.thresholds(config.eviction_hard) == {"memory.available": "500Mi", "nodefs.available": "10%"}
+    assert node_settings.parse_reserved(config.system_reserved) == {"cpu": "500m", "memory": "512Mi"}
+    assert node_settings.parse_thresholds(config.eviction_hard) == {
+        "memory.available": "500Mi",
+        "nodefs.available": "10%",
+    }
     assert load(machine.data_dir) == config
 
 
@@ -203,11 +206,11 @@ def test_a_joined_host_keeps_the_receivers_of_logs_until_they_are_set_to_none(ma
 
 def test_a_joining_host_may_repeat_the_clusters_receivers_but_not_name_others(machine: Machine) -> None:
     told = json.loads(json.dumps(machine.start("logs.forward: http://b").shared()))
-    assert join_request.shared(told, {"logs_forward": ("http://b",)}) == told
+    assert join_request.inherit_settings(told, {"logs_forward": ("http://b",)}) == told
     with pytest.raises(Refusal, match="--logs-forward is http://b in this cluster"):
-        join_request.shared(told, {"logs_forward": ("http://c",)})
+        join_request.inherit_settings(told, {"logs_forward": ("http://c",)})
     with pytest.raises(Refusal, match="--logs-store is none in this cluster"):  # as an older master says it
-        join_request.shared(join_request.SHARED_DEFAULTS, {"logs_store": "http://a"})
+        join_request.inherit_settings(join_request.SHARED_DEFAULTS, {"logs_store": "http://a"})
 
 
 def test_a_flag_overrides_the_file_until_that_key_is_edited(machine: Machine) -> None:
@@ -250,7 +253,7 @@ def test_other_commands_find_the_data_directory_despite_other_mistakes(machine: 
     assert load(None).max_pods == 10
     machine.file.write_text("datadir: data")
     with pytest.raises(Refusal, match="unknown key"):
-        resolved(None)
+        resolve_data_dir(None)
 
 
 def test_the_default_file_of_another_cluster_is_not_used(machine: Machine) -> None:
@@ -260,7 +263,7 @@ def test_the_default_file_of_another_cluster_is_not_used(machine: Machine) -> No
 def test_a_detected_address_follows_the_host_but_not_to_loopback(machine: Machine) -> None:
     for machine.address in ("192.168.1.10", "192.168.1.11", "192.168.1.12"):
         config = machine.start()
-        assert masters.remember(config, [f"{config.node_ip}:6443"]) == [f"{machine.address}:6443"]
+        assert masters.save_addresses(config, [f"{config.node_ip}:6443"]) == [f"{machine.address}:6443"]
     machine.address = "127.0.0.1"
     with pytest.raises(Refusal, match="no other one was found"):
         machine.start()
@@ -274,7 +277,7 @@ def test_a_given_address_stays_until_detection_is_requested(machine: Machine) ->
 
 
 def test_one_of_several_masters_follows_its_address_too(machine: Machine) -> None:
-    masters.remember(machine.start(), ["192.168.1.20:6443"])
+    masters.save_addresses(machine.start(), ["192.168.1.20:6443"])
     machine.address = "192.168.1.11"
     assert machine.start().node_ip == "192.168.1.11"
 
@@ -289,7 +292,7 @@ def test_a_change_that_would_abandon_pods_needs_down(
     monkeypatch.setattr(node_netns, "find", lambda _config: os.open(os.devnull, os.O_RDONLY))
     lifecycle.refuse_abandoning_pods(settle(machine.data_dir, {"max_pods": 5}))
     with pytest.raises(Refusal, match="cannot change while pods of node a may be running"):
-        lifecycle.refuse_unfit(changed, machine.warnings.append)
+        lifecycle.run_preflight(changed, machine.warnings.append)
 
 
 def test_a_server_in_the_file_of_a_first_master_gets_a_warning(machine: Machine) -> None:

@@ -33,7 +33,7 @@ def test_a_stopped_host_lists_what_it_would_lose(tmp_path: Path) -> None:
     for path in ("volumes/pvc-old", "backups/one.tar", "replaced/then"):
         (tmp_path / path).mkdir(parents=True)
     config.paths.masters.write_text('["127.0.0.1:6443", "127.0.0.2:6443"]')
-    deletion.announce(config, said.append)
+    deletion.report_impact(config, said.append)
     for expected in (
         "pvc-1: claim ns/pvc-1, size 1Gi, 0 KiB used, policy Delete when last mounted",
         "pvc-old: claim unknown",
@@ -54,7 +54,7 @@ def test_leave_deletes_only_volumes_whose_policy_is_delete_now(tmp_path: Path, m
     monkeypatch.setattr(deletion, "call", respond)
     data_dir, said = tmp_path / "data", list[str]()
     config = host(data_dir, "delete", "retain", "unreadable", role="node", join="127.0.0.2:6443")
-    doomed = deletion.announce(config, said.append, leaving=True)
+    doomed = deletion.report_impact(config, said.append, leaving=True)
     (data_dir / "volumes" / "newer").mkdir()
     deletion.delete_after_leaving(config, doomed, said.append)
     assert [each.path.name for each in deletion.volumes_in(data_dir)] == ["newer", "retain", "unreadable"]

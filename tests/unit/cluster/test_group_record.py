@@ -50,7 +50,7 @@ def test_a_store_of_an_earlier_group_does_not_change_the_record(master: Config) 
 
 
 def test_a_directory_of_an_earlier_release_is_not_started_without_its_log(master: Config) -> None:
-    masters.remember(master, ["127.0.0.1:6443"])
+    masters.save_addresses(master, ["127.0.0.1:6443"])
     assert store_guard.local_problem(master) is None
     (master.paths.store / "log-00000001.seg").unlink()
     assert "snapshot restore" in store_guard.local_problem(master).hint
@@ -76,6 +76,6 @@ def test_deleted_files_are_told_from_a_compaction(earlier: tuple, later: tuple, 
 
 def test_only_a_complete_list_makes_a_host_forget_masters(master: Config) -> None:
     one, two, three = (f"10.0.0.{number}:6443" for number in (1, 2, 3))
-    masters.remember(master, [one, two, three], is_complete=True)
-    assert masters.remember(master, [two]) == [two, one, three]
-    assert masters.remember(master, [one, two], is_complete=True) == [one, two]
+    masters.save_addresses(master, [one, two, three], is_complete=True)
+    assert masters.save_addresses(master, [two]) == [two, one, three]
+    assert masters.save_addresses(master, [one, two], is_complete=True) == [one, two]

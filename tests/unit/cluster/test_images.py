@@ -29,7 +29,7 @@ def node(transfer: Transfer | None = None, names: Iterable[str] = ()) -> dict[st
 
 async def wait(states: list[dict[str, Any]], monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Returns what was printed."""
-    monkeypatch.setattr(images, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(images, "POLL_SECONDS", 0.0)
     monkeypatch.setattr(images, "Deadline", functools.partial(Deadline, clock=lambda: -60.0 * len(states)))
 
     async def list_nodes() -> list[Any]:
@@ -61,7 +61,7 @@ def test_a_running_docker_without_its_client_is_named(tmp_path: Path, monkeypatc
     (tmp_path / "Dockerfile").touch()
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/docker.sock")
-    monkeypatch.setattr(image_builders, "refuse_without_images", lambda _config: None)
+    monkeypatch.setattr(image_builders, "require_image_store", lambda _config: None)
     monkeypatch.setattr(image_builders, "_docker_responds", lambda _where: True)
     with pytest.raises(Refusal, match="the command `docker` is not installed") as caught:
         image_builders.build(Mock(), str(tmp_path), "web:1", (), print)
@@ -71,11 +71,11 @@ def test_a_running_docker_without_its_client_is_named(tmp_path: Path, monkeypatc
 async def test_unknown_nodes_and_names_that_no_node_can_report_are_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     store, spread = AsyncMock(), AsyncMock()
     store.load.return_value = dict.fromkeys((WEB.name, "r.io/Web:1", f"r.io/web@sha256:{'0' * 64}"), WEB.digest)
-    monkeypatch.setattr(images, "administrator", lambda _config: nullcontext())
-    monkeypatch.setattr(images, "nodes_of", AsyncMock(return_value=[node()]))
+    monkeypatch.setattr(images, "admin_client", lambda _config: nullcontext())
+    monkeypatch.setattr(images, "fetch_nodes", AsyncMock(return_value=[node()]))
     monkeypatch.setattr(images, "node_config", Mock())
     monkeypatch.setattr(images, "store_of", lambda _config: store)
-    monkeypatch.setattr(images, "spread", spread)
+    monkeypatch.setattr(images, "distribute", spread)
     with pytest.raises(Refusal, match="there is no node n2"):
         await images._load(Mock(), Path(), 0, ["n2"], print)
     store.load.assert_not_called()

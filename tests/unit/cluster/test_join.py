@@ -11,8 +11,8 @@ import pytest
 from knarr.client.errors import of_status
 from knarr.cluster.config import load, settle
 from knarr.cluster.hosts import tokens
-from knarr.cluster.hosts.join import checked_server, join
-from knarr.cluster.hosts.join_request import refuse_clock, told
+from knarr.cluster.hosts.join import join, parse_server_url
+from knarr.cluster.hosts.join_request import check_clock, request_join
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import registration
@@ -45,26 +45,26 @@ def test_a_taint_that_cannot_be_is_refused(text: str) -> None:
 
 
 def test_a_duration_is_read_as_go_writes_it() -> None:
-    assert [tokens.seconds_of(text) for text in ("24h", "1h30m", "90s", "0")] == [86400, 5400, 90, 0]
+    assert [tokens.parse_ttl(text) for text in ("24h", "1h30m", "90s", "0")] == [86400, 5400, 90, 0]
     for text in ("", "24", "h", "1h 30m", "-1h"):
         with pytest.raises(Refusal, match="--ttl"):
-            tokens.seconds_of(text)
+            tokens.parse_ttl(text)
 
 
 def test_a_server_is_an_address_with_a_port_or_without() -> None:
-    assert checked_server("https://10.0.0.1:7443") == "https://10.0.0.1:7443"
-    assert checked_server("10.0.0.1") == "https://10.0.0.1:6443"
-    assert checked_server("https://api.example/") == "https://api.example:6443"
+    assert parse_server_url("https://10.0.0.1:7443") == "https://10.0.0.1:7443"
+    assert parse_server_url("10.0.0.1") == "https://10.0.0.1:6443"
+    assert parse_server_url("https://api.example/") == "https://api.example:6443"
     for text in ("", "http://10.0.0.1", "https://", "https://a:b", "https://a/path"):
         with pytest.raises(Refusal, match="--server"):
-            checked_server(text)
+            parse_server_url(text)
 
 
 @pytest.mark.parametrize(("seconds", "how"), [(-120, "ahead of"), (120, "behind")])
 def test_a_clock_that_is_off_is_named(seconds: int, how: str) -> None:
     with pytest.raises(Refusal, match=f"clock is 1[12][0-9] s {how} the master's"):
-        refuse_clock(datetime.now(UTC) + timedelta(seconds=seconds))
-    refuse_clock(datetime.now(UTC))
+        check_clock(datetime.now(UTC) + timedelta(seconds=seconds))
+    check_clock(datetime.now(UTC))
 
 
 def test_what_stands_before_all_masters_is_named_everywhere(tmp_path: Path) -> None:
@@ -75,7 +75,7 @@ def test_what_stands_before_all_masters_is_named_everywhere(tmp_path: Path) -> N
     config = settle(str(tmp_path / "data"), given | {"control_plane_endpoint": "api.example:443"})
     host_certificates.ensure(config)
     names = next(leaf.names for leaf in host_certificates.leaves(config) if leaf.file == "apiserver")
-    assert "api.example" in names and tokens.server(config) == "https://api.example:443"
+    assert "api.example" in names and tokens.join_url(config) == "https://api.example:443"
     assert "server: https://api.example:443\n" in file.read_text()
     assert "server: https://127.0.0.1:6443\n" in config.paths.admin_kubeconfig.read_text()
     with pytest.raises(Refusal, match="--control-plane-endpoint"):
@@ -102,7 +102,7 @@ def test_a_busy_cluster_is_asked_again_until_the_deadline(monkeypatch: pytest.Mo
     busy = of_status({"message": "no leader"}, 503)
     responses = [busy, of_status({"details": {"retryAfterSeconds": 2}}, 409), {"masters": []}, busy]
     monkeypatch.setattr("knarr.cluster.hosts.join_request.send", Mock(side_effect=responses))
-    assert told("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
+    assert request_join("https://127.0.0.1:1", "", TOKEN, {}) == {"masters": []}
     monkeypatch.setattr("knarr.cluster.hosts.join_request.BUSY_SECONDS_MAX", 0)
     with pytest.raises(Refusal, match="waiting for the cluster to accept this host: no leader"):
-        told("https://127.0.0.1:1", "", TOKEN, {})
+        request_join("https://127.0.0.1:1", "", TOKEN, {})

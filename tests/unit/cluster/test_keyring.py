@@ -12,7 +12,7 @@ import pytest
 from cryptography import x509
 from knarr.apiserver.routes.join import KEYS as KEY_FILES
 from knarr.cluster.config import Config
-from knarr.cluster.hosts.join_request import authority_with
+from knarr.cluster.hosts.join_request import find_ca
 from knarr.cluster.pki import host_certificates, keyring, rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, KEYS, RETIRED, Rotation
 from knarr.cluster.rotation import hosts_behind
@@ -50,10 +50,10 @@ def follow(config: Config, document: str) -> None:
 
 def advance(config: Config, keys: tuple[str, ...] = KEYS) -> str:
     """Take a master to the next stage, and return its document."""
-    state = rotation_state.own(config.paths.pki)
+    state = rotation_state.read_local(config.paths.pki)
     is_over = state is None or state.stage == RETIRED
     following = keyring.first_stage(config.paths.pki, keys, state) if is_over else keyring.next_stage(state)
-    follow(config, document := keyring.signed(config.paths.pki, following))
+    follow(config, document := keyring.sign_state(config.paths.pki, following))
     return document
 
 
@@ -88,7 +88,7 @@ def test_masters_trust_each_other_throughout_and_the_old_keys_not_at_the_end(
         assert accepted(first, second) == accepted(second, first) == EVERYTHING
         follow(second, document)
     assert accepted(first, removed) == accepted(second, removed) == kept
-    with pytest.raises(keyring.Missed):
+    with pytest.raises(keyring.MissedKeyError):
         follow(removed, document)
 
 
@@ -131,7 +131,7 @@ def test_a_snapshot_from_any_stage_can_finish_the_rotation(first: Config, tmp_pa
     for name in rotation_state.STAGES[:-1]:
         document = advance(first)
         follow(restored := master(tmp_path / name, first), document)
-        while rotation_state.own(restored.paths.pki).stage != RETIRED:
+        while rotation_state.read_local(restored.paths.pki).stage != RETIRED:
             advance(restored)
         assert len(certificates(restored, "ca")) == len(certificates(restored, "raft-ca")) == 1
         assert accepted(restored, first) == (set() if name == "trusted" else EVERYTHING)
@@ -141,8 +141,8 @@ def test_a_master_that_lags_does_not_bring_a_retired_ca_back(first: Config, tmp_
     second, removed = master(tmp_path / "second", first), master(tmp_path / "removed", first)
     for _ in rotation_state.STAGES[:-1]:
         follow(second, advance(first))
-    following = keyring.first_stage(second.paths.pki, ("service-account",), rotation_state.parsed(advance(first)))
-    follow(first, keyring.signed(second.paths.pki, following))
+    following = keyring.first_stage(second.paths.pki, ("service-account",), rotation_state.parse(advance(first)))
+    follow(first, keyring.sign_state(second.paths.pki, following))
     assert accepted(first, removed) == set()
 
 
@@ -172,25 +172,25 @@ def test_the_document_does_not_show_the_new_keys(first: Config) -> None:
     documents = [advance(first) for _ in rotation_state.STAGES]
     for file in ("ca.key", "sa.key"):
         assert (first.paths.pki / file).read_text().splitlines()[1] not in "".join(documents)
-    assert rotation_state.parsed(documents[-1]).sealed == ""
+    assert rotation_state.parse(documents[-1]).sealed == ""
 
 
 def test_a_foreign_changed_or_earlier_document_is_not_followed(first: Config, tmp_path: Path) -> None:
     earlier, current = advance(first), advance(first)
-    later: Rotation = keyring.next_stage(rotation_state.parsed(current))
+    later: Rotation = keyring.next_stage(rotation_state.parse(current))
     changed = json.dumps(json.loads(current) | {"state": json.dumps(dataclasses.asdict(later))})
     for wrong in (advance(master(tmp_path / "foreign")), changed, "", "[]", '{"state": "{}"}', '{"state": 1}'):
         with pytest.raises(ValueError, match=r"has not signed it|not the state of a rotation"):
             follow(first, wrong)
     follow(first, earlier)
-    assert rotation_state.own_document(first.paths.pki) == current
+    assert rotation_state.local_document(first.paths.pki) == current
 
 
 def test_a_joining_host_trusts_only_the_ca_of_the_hash(first: Config, tmp_path: Path) -> None:
     ours, theirs = ((each.paths.pki / "ca.crt").read_text() for each in (first, master(tmp_path / "foreign")))
-    assert authority_with(ours + theirs, key_hash(ours.encode())) == ours
-    assert authority_with(theirs + ours, key_hash(ours.encode())) == ours
-    assert authority_with(theirs, key_hash(ours.encode())) == ""
+    assert find_ca(ours + theirs, key_hash(ours.encode())) == ours
+    assert find_ca(theirs + ours, key_hash(ours.encode())) == ours
+    assert find_ca(theirs, key_hash(ours.encode())) == ""
 
 
 def test_hosts_that_have_not_followed_are_named_with_a_reason() -> None:

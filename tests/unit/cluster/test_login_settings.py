@@ -58,7 +58,7 @@ def test_an_error_in_an_expression_names_its_line(tmp_path: Path) -> None:
 )
 def test_flags_become_a_configuration(tmp_path: Path, given: dict, username: dict) -> None:
     config = settled(tmp_path, **ISSUER, **given, oidc_required_claim=("a=b=c",), oidc_signing_algs=("ES256",))
-    text, algorithms = authentication.for_server(config, {})
+    text, algorithms = authentication.login_options(config, {})
     [provider] = json.loads(text)["jwt"]
     assert provider["claimMappings"]["username"] == username and algorithms == ("ES256",)
     assert provider["claimValidationRules"] == [{"claim": "a", "requiredValue": "b=c"}]

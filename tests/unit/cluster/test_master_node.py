@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from knarr.cluster.roles.master_node import TAINT, TAINTED, patch_for
+from knarr.cluster.roles.master_node import TAINT, TAINT_ANNOTATION, patch_for
 from knarr.cluster.settings.registration import CONTROL_PLANE
 
 
@@ -16,6 +16,6 @@ def test_the_taint_is_added_beside_others() -> None:
     node = {"metadata": {"resourceVersion": "7", "labels": {CONTROL_PLANE: ""}}, "spec": {"taints": [other]}}
     assert patch_for(node, control_plane_only=False) is None
     assert patch_for(node, control_plane_only=True) == {
-        "metadata": {"resourceVersion": "7", "annotations": {TAINTED: "true"}},
+        "metadata": {"resourceVersion": "7", "annotations": {TAINT_ANNOTATION: "true"}},
         "spec": {"taints": [other, TAINT]},
     }

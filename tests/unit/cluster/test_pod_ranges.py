@@ -35,7 +35,7 @@ class Server:
     def call(self, _config: object, method: str, path: str, body: Any = None, **_options: object) -> Any:
         if method == "PUT":
             self.system = body
-        if path == pod_ranges.SYSTEM:
+        if path == pod_ranges.NAMESPACE_PATH:
             return {"metadata": {"annotations": dict(self.system["metadata"]["annotations"])}}
         if path == pod_ranges.SERVICE_CIDRS:
             return {"items": [{"spec": {"cidrs": ["fd00::/112", "10.100.0.0/24"]}}]}
@@ -89,7 +89,7 @@ def test_a_range_that_a_node_uses_is_added_only_as_a_lost_one(monkeypatch):
     with pytest.raises(Refusal, match="the pod range of node b"):
         pod_ranges.add(CONFIG, "10.246.0.0/23", restore=True)
     pod_ranges.add(CONFIG, "10.245.0.0/23", restore=True)
-    assert pod_ranges.listed(CONFIG)[-1] == (IPv4Network("10.245.0.0/23"), 1, 2)
+    assert pod_ranges.list_ranges(CONFIG)[-1] == (IPv4Network("10.245.0.0/23"), 1, 2)
 
 
 def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,7 +100,7 @@ def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch
     assert pod_ranges.shortage(CONFIG) == {"taken": 4, "capacity": 5}
     pod_ranges.add(CONFIG, "10.245.0.0/23")
     assert pod_ranges.shortage(CONFIG) is None
-    listed = [(str(each.network), each.nodes, each.capacity) for each in pod_ranges.listed(CONFIG)]
+    listed = [(str(each.network), each.nodes, each.capacity) for each in pod_ranges.list_ranges(CONFIG)]
     assert listed == [("10.244.0.0/22", 3, 4), ("10.250.0.0/24", 1, 1), ("10.245.0.0/23", 0, 2)]
 
 

@@ -20,7 +20,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates, raft_ca, renewal
 from knarr.cluster.pki.authorities import RAFT, derived_key
 from knarr.cluster.pki.prepare import STAMP, digests, prepare
-from knarr.cluster.roles.server import member
+from knarr.cluster.roles.server import member_options
 from knarr.raft import Member
 
 from tests.support import raft_port
@@ -58,7 +58,7 @@ def open_store() -> Iterator[Callable[..., _core.Store]]:
     stores = []
 
     def opened(config: Config, level: int | None = None, **changes: object) -> _core.Store:
-        stores.append(_core.Store.open(config.paths.store, False, member(config) | changes, level))
+        stores.append(_core.Store.open(config.paths.store, False, member_options(config) | changes, level))
         return stores[-1]
 
     yield opened
@@ -93,7 +93,7 @@ def test_masters_of_one_cluster_have_the_same_front_proxy_ca(founder: Config) ->
 
 
 def test_a_new_cluster_has_no_legacy_certificate(founder: Config) -> None:
-    assert legacy_files(founder) == [] and member(founder)["legacy_tls"] is None
+    assert legacy_files(founder) == [] and member_options(founder)["legacy_tls"] is None
 
 
 def test_a_master_on_etcd_has_no_legacy_certificate(founder: Config) -> None:
@@ -117,7 +117,10 @@ def test_the_legacy_certificate_is_renewed_until_the_migration_ends(founder: Con
     assert {"member", "raft", "raft-ca"} & set(renewal.renew(config, due=False)) == {"member", "raft"}
     raft_ca.require(config)
     assert {"member", "raft", "raft-ca"} & set(renewal.renew(config, due=False)) == {"raft"}
-    assert {"member", "raft", "raft-ca"} & {each.name for each in renewal.listed(config)} == {"raft", "raft-ca"}
+    assert {"member", "raft", "raft-ca"} & {each.name for each in renewal.list_certificates(config)} == {
+        "raft",
+        "raft-ca",
+    }
 
 
 def test_a_start_finishes_an_interrupted_migration(founder: Config) -> None:

@@ -21,7 +21,7 @@ def policy(tmp_path):
 
 
 def configured(directory, warnings=None, **flags):
-    request = startup.Requested(str(directory), {"node_ip": "127.0.0.1", "node_name": "m", **flags}, {})
+    request = startup.RequestedSettings(str(directory), {"node_ip": "127.0.0.1", "node_name": "m", **flags}, {})
     return startup.configure(request, ([] if warnings is None else warnings).append)
 
 
@@ -30,8 +30,8 @@ def audited(directory, policy):
 
 
 def test_a_joining_master_inherits_files_and_gets_its_own_paths(tmp_path, policy):
-    cluster = security.shared(audited(tmp_path / "m1", policy))
-    values, files = security.inherited(configured(tmp_path / "m2"), cluster)
+    cluster = security.shared_settings(audited(tmp_path / "m1", policy))
+    values, files = security.inherit(configured(tmp_path / "m2"), cluster)
     assert values == {
         "audit_policy_file": f"{tmp_path}/m2/pki/audit-policy-file.json",
         "audit_log_path": f"{tmp_path}/m2/logs/audit.log",
@@ -40,22 +40,22 @@ def test_a_joining_master_inherits_files_and_gets_its_own_paths(tmp_path, policy
 
 
 def test_a_joining_master_may_repeat_the_settings_in_another_spelling(tmp_path, policy):
-    cluster = security.shared(audited(tmp_path / "m1", policy))
+    cluster = security.shared_settings(audited(tmp_path / "m1", policy))
     policy.write_text("# the same\nrules: [{level: Metadata}]\nkind: Policy\napiVersion: audit.k8s.io/v1\n")
     own = configured(tmp_path / "m2", audit_policy_file=str(policy), audit_log_path=str(tmp_path / "other.log"))
-    assert security.inherited(own, cluster) == ({}, {})
+    assert security.inherit(own, cluster) == ({}, {})
 
 
 def test_a_joining_master_with_other_settings_is_rejected(tmp_path, policy):
-    cluster = security.shared(audited(tmp_path / "m1", policy))
+    cluster = security.shared_settings(audited(tmp_path / "m1", policy))
     policy.write_text(POLICY.replace("Metadata", "None"))
     own = audited(tmp_path / "m2", policy)
     with pytest.raises(Refusal, match="--audit-policy-file differs in this cluster"):
-        security.inherited(own, cluster)
+        security.inherit(own, cluster)
     with pytest.raises(Refusal, match="--audit-log-path is not set in this cluster"):
-        security.inherited(own, {})
+        security.inherit(own, {})
     with pytest.raises(Refusal, match="the cluster sets newer-setting, which this version of knarr lacks"):
-        security.inherited(configured(tmp_path / "m3"), {"newer-setting": True})
+        security.inherit(configured(tmp_path / "m3"), {"newer-setting": True})
 
 
 def test_roles_use_the_content_of_the_last_start(tmp_path, policy):
@@ -73,7 +73,7 @@ def test_roles_use_the_content_of_the_last_start(tmp_path, policy):
 
 def test_none_switches_a_setting_off(tmp_path, policy):
     audited(tmp_path / "m1", policy).save()
-    assert security.shared(configured(tmp_path / "m1", audit_policy_file="none", audit_log_path="none")) == {}
+    assert security.shared_settings(configured(tmp_path / "m1", audit_policy_file="none", audit_log_path="none")) == {}
 
 
 def test_a_node_rejects_the_settings(tmp_path, policy):
@@ -84,6 +84,6 @@ def test_a_node_rejects_the_settings(tmp_path, policy):
 def test_the_order_of_a_list_is_no_difference(tmp_path):
     first = configured(tmp_path / "m1", enable_admission_plugins=("NodeRestriction", "DenyServiceExternalIPs"))
     second = configured(tmp_path / "m2", enable_admission_plugins=("DenyServiceExternalIPs", "NodeRestriction"))
-    assert security.inherited(second, json.loads(json.dumps(security.shared(first)))) == ({}, {})
+    assert security.inherit(second, json.loads(json.dumps(security.shared_settings(first)))) == ({}, {})
     with pytest.raises(Refusal, match="--enable-admission-plugins is "):
-        security.inherited(second, {"enable-admission-plugins": ["NodeRestriction"]})
+        security.inherit(second, {"enable-admission-plugins": ["NodeRestriction"]})

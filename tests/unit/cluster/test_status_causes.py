@@ -77,7 +77,7 @@ def test_a_node_with_a_damaged_file_is_told_to_join_again(node: Config, name: st
 def test_the_cure_for_a_damaged_key_depends_on_other_masters(master: Config, name: str) -> None:
     damage(master.paths.pki / name, "cut")
     assert name in told(master) and "knarr snapshot restore" in told(master)
-    masters.remember(master, ["127.0.0.2:1"])
+    masters.save_addresses(master, ["127.0.0.2:1"])
     assert "knarr join --master" in told(master)
 
 

@@ -15,5 +15,5 @@ def test_master_a_reports_the_silence_that_it_can_know(leader, heard, silent):
         for name in "abc"
     ]
     cluster = {"standing": {"term": 2, "leads": leader == "a", "leader": leader}, "live_bytes": 0}
-    lines = status.masters({"members": members, "cluster": cluster})
+    lines = status.master_lines({"members": members, "cluster": cluster})
     assert [line.split()[0] for line in lines if "not responding" in line] == list(silent)

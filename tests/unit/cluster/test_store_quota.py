@@ -10,7 +10,7 @@ from knarr import _core
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import store_quota
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.settings.validation import validate
 
 MIB = 1 << 20
 MASTER = Config("/data", "m1", "10.0.0.1")
@@ -22,18 +22,18 @@ def test_the_default_follows_the_memory(memory: int, quota: int) -> None:
 
 
 def test_the_setting_replaces_the_default() -> None:
-    assert store_quota.own_bytes(replace(MASTER, store_quota="20Gi")) == 20 << 30
+    assert store_quota.quota_bytes(replace(MASTER, store_quota="20Gi")) == 20 << 30
 
 
 @pytest.mark.parametrize("text", ["much", "Gi", "0", "-1Gi", "512", "15Mi", "100000000000m", "1GB", "1e30"])
 def test_what_is_no_usable_size_is_refused(text: str) -> None:
     with pytest.raises(Refusal, match="is not a size of at least 16Mi"):
-        checked(replace(MASTER, store_quota=text))
+        validate(replace(MASTER, store_quota=text))
 
 
 def test_a_node_has_no_quota() -> None:
     with pytest.raises(Refusal, match="is for masters"):
-        checked(replace(MASTER, role="node", store_quota="1Gi"))
+        validate(replace(MASTER, role="node", store_quota="1Gi"))
 
 
 def cluster(used: int, is_set: bool = False) -> dict[str, Any]:

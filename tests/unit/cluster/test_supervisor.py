@@ -33,7 +33,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervi
     made.take_lock()
     made.start_in_order()
     while not made.announced:
-        made.turn()
+        made.poll_once()
     yield made
     made.stop()
 
@@ -42,7 +42,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervi
 def test_the_agent_stops_its_pods_only_at_shutdown_and_before_the_server_ends(
     running: Supervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shutdown: bool, signal: str
 ) -> None:
-    monkeypatch.setattr(systemd, "shutting_down", lambda: shutdown)
+    monkeypatch.setattr(systemd, "is_shutting_down", lambda: shutdown)
     running.stop()
     assert (tmp_path / "signals").read_text() == f"agent {signal}\ncontrollers TERM\nserver TERM\n"
     assert supervisor.SHUTDOWN_SIGNAL == SHUTDOWN_SIGNAL
@@ -58,7 +58,7 @@ def test_the_other_roles_start_with_the_server_but_continue_only_when_it_serves(
     made.take_lock()
     made.start_in_order()
     while not made.announced:
-        made.turn()
+        made.poll_once()
     made.stop()
     first, *others = (tmp_path / "order").read_text().split()
     assert (first, sorted(others)) == ("server", ["agent", "controllers"])
@@ -121,7 +121,7 @@ def test_status_reports_the_conditions_of_the_node(
     found = host_status.status(running.config)
     problem = host_status.problem(found)
     assert (problem and problem.message) == expected
-    assert ("images: disk full" in status.text(found)) == (failing == "True")
+    assert ("images: disk full" in status.format_status(found)) == (failing == "True")
 
 
 def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
@@ -135,12 +135,12 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
     server = running.roles["server"]
     server.process.end(10)
     while server.restarts < 2:
-        running.turn()
+        running.poll_once()
     problem = host_status.problem(host_status.status(running.config))
     assert (problem.message, problem.hint) == ("server cannot start: it was removed", "join")
     (tmp_path / "broken").unlink()
     while not server.ready:
-        running.turn()
+        running.poll_once()
     assert failures.saved_refusals(running.config) == {}
 
 
@@ -155,7 +155,7 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
 )
 def test_a_crash_is_reported_without_its_backtrace(tmp_path: Path, trace: str) -> None:
     (tmp_path / "log").write_text(f"starting\nthe cause\n{trace}")
-    assert failures.last_words(tmp_path / "log") == "the cause"
+    assert failures.last_log_line(tmp_path / "log") == "the cause"
 
 
 def test_a_wait_that_gives_up_names_its_cause() -> None:

@@ -36,7 +36,7 @@ def test_the_unit_of_another_directory_is_left_alone(
     monkeypatch: pytest.MonkeyPatch, directory: str, ours: bool
 ) -> None:
     shown = "{ path=/bin/knarr ; argv[]=/bin/knarr up --take-over --data-dir /srv/a b ; ignore_errors=no }"
-    monkeypatch.setattr(systemd, "available", lambda: True)
+    monkeypatch.setattr(systemd, "is_available", lambda: True)
     monkeypatch.setattr(systemd, "_systemctl", lambda *_: shown)
     assert (systemd.installed_unit(directory) is not None) == ours
 

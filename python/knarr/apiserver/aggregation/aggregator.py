@@ -10,11 +10,11 @@ from pathlib import Path
 
 from knarr import _core
 from knarr.apiserver.aggregation.api_services import RESOURCE, group_version, is_available, is_remote
-from knarr.apiserver.aggregation.documents import Published
+from knarr.apiserver.aggregation.documents import RemoteDocuments
 from knarr.apiserver.aggregation.monitor import Monitor
 from knarr.apiserver.aggregation.registration import Registration
 from knarr.apiserver.crds import custom_kinds
-from knarr.apiserver.discovery import GroupVersion, Priority, Registered
+from knarr.apiserver.discovery import ApiServiceIndex, GroupVersion, Priority
 from knarr.apiserver.openapi.documents import OpenApi
 from knarr.apiserver.registry import Registry
 from knarr.errors import NotFound
@@ -28,12 +28,12 @@ class Snapshot:
 
     generation: int = 0
     priorities: Mapping[GroupVersion, Priority] = field(default_factory=dict)
-    remote: Mapping[GroupVersion, Published | None] = field(default_factory=dict)
+    remote: Mapping[GroupVersion, RemoteDocuments | None] = field(default_factory=dict)
 
     @property
-    def registered(self) -> Registered:
+    def registered(self) -> ApiServiceIndex:
         resources = {version: None if each is None else each.resources for version, each in self.remote.items()}
-        return Registered(self.priorities, resources)
+        return ApiServiceIndex(self.priorities, resources)
 
     @property
     def openapi(self) -> dict[GroupVersion, OpenApi]:

@@ -23,40 +23,40 @@ log = logging.getLogger("knarr.apiserver")
 
 Fetch = Callable[[str, str], tuple[int, str, bytes]]  # (path, accept) -> (code, content type, body)
 
-_AGGREGATED: Final = ",".join(discovery.AGGREGATED.format(version=version) for version in ("v2", "v2beta1"))
+_AGGREGATED: Final = ",".join(discovery.AGGREGATED_MEDIA_TYPE.format(version=version) for version in ("v2", "v2beta1"))
 # Reading a document of an unexpected shape raises one of these.
 _MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionError)
 
 
-class UnusableError(Exception):
+class DiscoveryError(Exception):
     """The server has no discovery for the group version."""
 
 
 @dataclass(frozen=True, slots=True)
-class Published:
+class RemoteDocuments:
     """The documents of an aggregated server. `resources` has the format of aggregated discovery."""
 
     resources: list[Object]
     openapi: OpenApi
 
 
-def download(fetch: Fetch, version: GroupVersion, before: Published | None) -> Published:
+def download(fetch: Fetch, version: GroupVersion, before: RemoteDocuments | None) -> RemoteDocuments:
     """Raises ConnectionError, UnusableError. An API without usable OpenAPI is still served."""
     try:
-        resources = [_resource(each) for each in _resources(fetch, version)]
+        resources = [_parse_resource(each) for each in _fetch_resources(fetch, version)]
     except _MALFORMED as error:
-        raise UnusableError(f"malformed discovery: {error!r}") from None
+        raise DiscoveryError(f"malformed discovery: {error!r}") from None
     known = before.openapi if before else OpenApi()
     try:
-        return Published(resources, _openapi(fetch, version, known))
+        return RemoteDocuments(resources, _fetch_openapi(fetch, version, known))
     except (ConnectionError, *_MALFORMED) as error:
         log.warning(
             "could not read the OpenAPI of an APIService", extra={"api": "/".join(version), "error": repr(error)}
         )
-        return Published(resources, known)
+        return RemoteDocuments(resources, known)
 
 
-def _resources(fetch: Fetch, version: GroupVersion) -> list[Object]:
+def _fetch_resources(fetch: Fetch, version: GroupVersion) -> list[Object]:
     code, content_type, body = fetch("/apis", _AGGREGATED)
     if code == 200 and "as=APIGroupDiscoveryList" in content_type:
         groups = [each for each in json.loads(body)["items"] or () if each["metadata"].get("name") == version[0]]
@@ -66,7 +66,7 @@ def _resources(fetch: Fetch, version: GroupVersion) -> list[Object]:
     path = "/apis/{}/{}".format(*version)
     code, _, body = fetch(path, JSON)
     if code != 200:
-        raise UnusableError(f"{path} returned {code}")
+        raise DiscoveryError(f"{path} returned {code}")
     return from_legacy(json.loads(body).get("resources") or [])
 
 
@@ -87,36 +87,40 @@ def from_legacy(resources: list[Object]) -> list[Object]:
     return list(found.values())
 
 
-def _resource(entry: Object) -> Object:
+def _parse_resource(entry: Object) -> Object:
     """The known fields of an APIResourceDiscovery. Raises TypeError."""
-    checked = {key: _text(entry.get(key)) for key in ("resource", "scope", "singularResource")} | _common(entry)
-    checked |= {key: _texts(entry[key]) for key in ("shortNames", "categories") if entry.get(key)}
+    checked = {
+        key: _parse_string(entry.get(key)) for key in ("resource", "scope", "singularResource")
+    } | _parse_kind_and_verbs(entry)
+    checked |= {key: _parse_strings(entry[key]) for key in ("shortNames", "categories") if entry.get(key)}
     subresources = entry.get("subresources") or ()
-    subresources = [{"subresource": _text(each["subresource"])} | _common(each) for each in subresources]
+    subresources = [
+        {"subresource": _parse_string(each["subresource"])} | _parse_kind_and_verbs(each) for each in subresources
+    ]
     return checked | ({"subresources": subresources} if subresources else {})
 
 
-def _common(entry: Object) -> Object:
+def _parse_kind_and_verbs(entry: Object) -> Object:
     kind = entry.get("responseKind") or {}
     return {
-        "responseKind": {key: _text(kind.get(key)) for key in ("group", "version", "kind")},
-        "verbs": _texts(entry.get("verbs") or []),
+        "responseKind": {key: _parse_string(kind.get(key)) for key in ("group", "version", "kind")},
+        "verbs": _parse_strings(entry.get("verbs") or []),
     }
 
 
-def _text(value: object) -> str:
+def _parse_string(value: object) -> str:
     if not isinstance(value, str | None):
         raise TypeError(f"expected a string, not {type(value).__name__}")
     return (value or "").encode().decode()  # raises ValueError for a lone surrogate
 
 
-def _texts(values: object) -> list[str]:
+def _parse_strings(values: object) -> list[str]:
     if not isinstance(values, list):
         raise TypeError(f"expected a list, not {type(values).__name__}")
-    return [_text(each) for each in values]
+    return [_parse_string(each) for each in values]
 
 
-def _openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenApi:
+def _fetch_openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenApi:
     def get(path: str) -> bytes | None:
         code, _, body = fetch(path, JSON)
         if code not in (200, 404):
@@ -125,7 +129,7 @@ def _openapi(fetch: Fetch, version: GroupVersion, known: OpenApi) -> OpenApi:
 
     path = "apis/{}/{}".format(*version)
     listed = json.loads(get("/openapi/v3") or b"{}").get("paths") or {}
-    url = _text(listed[path]["serverRelativeURL"]) if path in listed else ""
+    url = _parse_string(listed[path]["serverRelativeURL"]) if path in listed else ""
     if "hash=" in url and url == known.v3_url:
         return known
     v3, v2 = get(f"/openapi/v3/{path}") if url else None, get("/openapi/v2")

@@ -28,11 +28,11 @@ from knarr.kits.objects import Object
 
 log = logging.getLogger("knarr.apiserver")
 
-_PERIOD: Final = 1.0  # How often the Service and its endpoints are read.
-_RECHECK: Final = 30.0  # How often a working server is checked, as in Kubernetes.
-_RETRY_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
+_POLL_SECONDS: Final = 1.0  # How often the Service and its endpoints are read.
+_RECHECK_SECONDS: Final = 30.0  # How often a working server is checked, as in Kubernetes.
+_RETRY_SECONDS_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
 _ATTEMPTS: Final = 5  # each goes to the next endpoint, and one success is enough
-_ANY_STATE: Final = {"resourceVersion": "0"}  # such a read needs no leader
+_ANY_REVISION: Final = {"resourceVersion": "0"}  # such a read needs no leader
 
 
 class Monitor(threading.Thread):
@@ -42,7 +42,7 @@ class Monitor(threading.Thread):
         self, registry: Registry, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
     ) -> None:
         super().__init__(name="knarr-apiservice")
-        self.published: documents.Published | None = None
+        self.published: documents.RemoteDocuments | None = None
         self._registry = registry
         self._fetch = functools.partial(core.fetch, *group_version(api_service))
         self._api_service = api_service
@@ -50,7 +50,7 @@ class Monitor(threading.Thread):
         self._availability = PASSED
         self._checked: object = None  # everything that the last check depended on
         self._due = 0.0
-        self._retry = _PERIOD
+        self._retry = _POLL_SECONDS
         self._last_error = ""
         self._woken = threading.Event()
         self._ended = False
@@ -67,13 +67,13 @@ class Monitor(threading.Thread):
     def run(self) -> None:
         while not self._ended:
             try:
-                self._look(self._api_service)
+                self._check(self._api_service)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 self._warn("could not check an APIService", str(error))
-            self._woken.wait(_PERIOD)
+            self._woken.wait(_POLL_SECONDS)
             self._woken.clear()
 
-    def _look(self, api_service: Object) -> None:
+    def _check(self, api_service: Object) -> None:
         reference = api_service["spec"]["service"]
         service, slices = self._read_service(reference)
         # The UID differs if the APIService was recreated since the last check.
@@ -84,18 +84,18 @@ class Monitor(threading.Thread):
             self.published = self._download(api_service) if self._availability.available else None
             self._on_change()
             works = self.published is not None
-            self._checked, self._due = inputs, time.monotonic() + (_RECHECK if works else self._retry)
-            self._retry = _PERIOD if works else min(2 * self._retry, _RETRY_MAX)
+            self._checked, self._due = inputs, time.monotonic() + (_RECHECK_SECONDS if works else self._retry)
+            self._retry = _POLL_SECONDS if works else min(2 * self._retry, _RETRY_SECONDS_MAX)
         self._write_status(api_service)
 
     def _read_service(self, reference: Object) -> tuple[Object | None, list[Object]]:
         namespace, name = reference["namespace"], reference["name"]
         request = self._registry.local.request
         try:
-            service = request("get", "", "v1", "services", namespace, name, query=_ANY_STATE)
+            service = request("get", "", "v1", "services", namespace, name, query=_ANY_REVISION)
         except NotFound:
             return None, []
-        query = _ANY_STATE | {"labelSelector": f"kubernetes.io/service-name={name}"}
+        query = _ANY_REVISION | {"labelSelector": f"kubernetes.io/service-name={name}"}
         return service, request("list", "discovery.k8s.io", "v1", "endpointslices", namespace, query=query)["items"]
 
     def _probe(self, api_service: Object) -> Availability:
@@ -113,11 +113,11 @@ class Monitor(threading.Thread):
             why = f"bad status from {url}: {code}"
         return Availability(False, "FailedDiscoveryCheck", f"failing or missing response from {url}: {why}")
 
-    def _download(self, api_service: Object) -> documents.Published | None:
+    def _download(self, api_service: Object) -> documents.RemoteDocuments | None:
         for _ in range(_ATTEMPTS):
             try:
                 return documents.download(self._fetch, group_version(api_service), self.published)
-            except (ConnectionError, documents.UnusableError) as error:
+            except (ConnectionError, documents.DiscoveryError) as error:
                 why = str(error)
         self._warn("could not read the discovery of an APIService", why)
         return None

@@ -21,10 +21,10 @@ from knarr.kits.objects import Object
 log = logging.getLogger("knarr.apiserver")
 
 # "true" for custom kinds; "onstart" for built-in ones, which are only restored when a master becomes the leader.
-MANAGED: Final = "kube-aggregator.kubernetes.io/automanaged"
+MANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 # metrics-server's manifests and chart create the APIService of metrics.k8s.io, so its name must be free.
 _UNREGISTERED: Final = ("apiregistration.k8s.io", "metrics.k8s.io")
-_RETRY: Final = 10.0  # The delay after a rejected write.
+_RETRY_SECONDS: Final = 10.0  # The delay after a rejected write.
 
 Write = tuple[str, Object, str]  # verb, object, subresource
 
@@ -41,17 +41,17 @@ def local_api_services(kinds: Iterable[Object]) -> dict[str, Object]:
         found[name] = {
             "apiVersion": "apiregistration.k8s.io/v1",
             "kind": "APIService",
-            "metadata": {"name": name, "labels": {MANAGED: "true" if is_custom else "onstart"}},
+            "metadata": {"name": name, "labels": {MANAGED_LABEL: "true" if is_custom else "onstart"}},
             "spec": ({"group": group} if group else {}) | spec,
         }
     return found
 
 
-def writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
+def plan_writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
     """The writes that turn `existing` into `desired`. `starting` means that this master has just become leader."""
 
     def is_managed(api_service: Object) -> bool:
-        mode = (api_service["metadata"].get("labels") or {}).get(MANAGED)
+        mode = (api_service["metadata"].get("labels") or {}).get(MANAGED_LABEL)
         return mode == "true" or (mode == "onstart" and starting)
 
     for name, each in desired.items():
@@ -100,7 +100,7 @@ class Registration:
     def _run(self) -> None:
         done = True
         while not self._ended:
-            self._woken.wait(None if done else _RETRY)
+            self._woken.wait(None if done else _RETRY_SECONDS)
             self._woken.clear()
             done = self._ended or self._reconcile()
 
@@ -111,7 +111,7 @@ class Registration:
             return True
         local = fence(self._registry.local, term)
         try:
-            for write in writes(local_api_services(kinds), existing, starting=term != self._started_term):
+            for write in plan_writes(local_api_services(kinds), existing, starting=term != self._started_term):
                 with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # it has changed, so `notify` follows
                     _send(local, write)
         except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on

@@ -10,7 +10,7 @@ from knarr.kits.objects import Object
 
 _VERSION: Final = "flowcontrol.apiserver.k8s.io/v1"
 
-#: A level's shares of all seats, percent that others may use, and its queues: how many, how many of them for one flow.
+# Each level has its shares, its lendable percent, its number of queues and its hand size.
 _LEVELS: Final = {
     "leader-election": (10, 0, 16, 4),
     "node-high": (40, 25, 64, 6),
@@ -20,12 +20,18 @@ _LEVELS: Final = {
     "global-default": (20, 50, 128, 6),
 }
 
-_ANYTHING: Final = {"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "namespaces": ["*"], "clusterScope": True}
+_ALL_RESOURCES: Final = {
+    "verbs": ["*"],
+    "apiGroups": ["*"],
+    "resources": ["*"],
+    "namespaces": ["*"],
+    "clusterScope": True,
+}
 _ANY_PATH: Final = {"verbs": ["*"], "nonResourceURLs": ["*"]}
-_EVERYTHING: Final = {"resourceRules": [_ANYTHING], "nonResourceRules": [_ANY_PATH]}
+_ALL_REQUESTS: Final = {"resourceRules": [_ALL_RESOURCES], "nonResourceRules": [_ANY_PATH]}
 
 
-def _leases(*verbs: str) -> Object:
+def _lease_rule(*verbs: str) -> Object:
     return {"verbs": list(verbs), "apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "namespaces": ["*"]}
 
 
@@ -40,35 +46,35 @@ def _subject(name: str) -> Object:
 _EVERYBODY: Final = ("group:system:unauthenticated", "group:system:authenticated")
 _MANAGER: Final = "user:system:kube-controller-manager"
 _SCHEDULER: Final = "user:system:kube-scheduler"
-_OWN_ACCOUNTS: Final = "account:kube-system"
+_SYSTEM_ACCOUNTS: Final = "account:kube-system"
 _NODES: Final = "group:system:nodes"
 _NODE_HEALTH: Final = {
     "resourceRules": [
-        {**_ANYTHING, "apiGroups": [""], "resources": ["nodes", "nodes/status"]},
-        _leases("*"),
+        {**_ALL_RESOURCES, "apiGroups": [""], "resources": ["nodes", "nodes/status"]},
+        _lease_rule("*"),
     ]
 }
 _PROBES: Final = {"nonResourceRules": [{"verbs": ["get"], "nonResourceURLs": ["/healthz", "/readyz", "/livez"]}]}
 
-#: Level, precedence, what tells flows apart, who, and what of theirs.
+# Each schema has its level, precedence, distinguisher method, subjects and rules.
 _SCHEMAS: Final[dict[str, tuple[str, int, str, tuple[str, ...], Object]]] = {
-    "exempt": ("exempt", 1, "", ("group:system:masters",), _EVERYTHING),
+    "exempt": ("exempt", 1, "", ("group:system:masters",), _ALL_REQUESTS),
     "probes": ("exempt", 2, "", _EVERYBODY, _PROBES),
     "system-leader-election": (
         "leader-election",
         100,
         "ByUser",
-        (_MANAGER, _SCHEDULER, _OWN_ACCOUNTS),
-        {"resourceRules": [_leases("get", "create", "update")]},
+        (_MANAGER, _SCHEDULER, _SYSTEM_ACCOUNTS),
+        {"resourceRules": [_lease_rule("get", "create", "update")]},
     ),
     "system-node-high": ("node-high", 400, "ByUser", (_NODES,), _NODE_HEALTH),
-    "system-nodes": ("system", 500, "ByUser", (_NODES,), _EVERYTHING),
-    "kube-controller-manager": ("workload-high", 800, "ByNamespace", (_MANAGER,), _EVERYTHING),
-    "kube-scheduler": ("workload-high", 800, "ByNamespace", (_SCHEDULER,), _EVERYTHING),
-    "kube-system-service-accounts": ("workload-high", 900, "ByNamespace", (_OWN_ACCOUNTS,), _EVERYTHING),
-    "service-accounts": ("workload-low", 9000, "ByUser", ("group:system:serviceaccounts",), _EVERYTHING),
-    "global-default": ("global-default", 9900, "ByUser", _EVERYBODY, _EVERYTHING),
-    "catch-all": ("catch-all", 10000, "ByUser", _EVERYBODY, _EVERYTHING),
+    "system-nodes": ("system", 500, "ByUser", (_NODES,), _ALL_REQUESTS),
+    "kube-controller-manager": ("workload-high", 800, "ByNamespace", (_MANAGER,), _ALL_REQUESTS),
+    "kube-scheduler": ("workload-high", 800, "ByNamespace", (_SCHEDULER,), _ALL_REQUESTS),
+    "kube-system-service-accounts": ("workload-high", 900, "ByNamespace", (_SYSTEM_ACCOUNTS,), _ALL_REQUESTS),
+    "service-accounts": ("workload-low", 9000, "ByUser", ("group:system:serviceaccounts",), _ALL_REQUESTS),
+    "global-default": ("global-default", 9900, "ByUser", _EVERYBODY, _ALL_REQUESTS),
+    "catch-all": ("catch-all", 10000, "ByUser", _EVERYBODY, _ALL_REQUESTS),
 }
 
 

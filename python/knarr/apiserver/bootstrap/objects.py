@@ -99,19 +99,19 @@ def ensure_policy(local: Local) -> None:
         for item in local.list(policy.GROUP, "v1", plural):
             meta = item["metadata"]
             present[plural, meta.get("namespace", ""), meta["name"]] = item
-    for wanted in [*policy.objects(), *policy.controllers()]:
+    for wanted in [*policy.objects(), *policy.controller_roles()]:
         meta = wanted["metadata"]
         plural = wanted["kind"].lower() + "s"
         found = present.get((plural, meta.get("namespace", ""), meta["name"]))
         if found is None:
             local.create(wanted)
         elif found["metadata"].get("annotations", {}).get(policy.AUTOUPDATE) != "false":
-            mended = mend(found, wanted)
+            mended = add_missing_entries(found, wanted)
             if mended is not None:
                 local.update(mended)
 
 
-def mend(found: Object, wanted: Object) -> Object | None:
+def add_missing_entries(found: Object, wanted: Object) -> Object | None:
     """`found` with the rules or subjects of `wanted` that it lacks; None where it lacks none."""
     field = "subjects" if "roleRef" in wanted else "rules"
     if wanted.get("aggregationRule"):
@@ -188,14 +188,14 @@ def publish(local: Local, masters: list[str], port: int, members: Iterable[str] 
         "endpoints": [{"addresses": [each], "conditions": {"ready": True}} for each in masters],
         "ports": ports,
     }
-    put(local, endpoints, ("subsets",))
+    create_or_update(local, endpoints, ("subsets",))
     found = local.get(slice_) or slice_
     annotations = found["metadata"].get("annotations", {}).copy()
     annotations.pop(MEMBERS_ANNOTATION, None)
     annotations |= {MEMBERS_ANNOTATION: listed} if (listed := " ".join(members)) else {}
     metadata = {key: value for key, value in found["metadata"].items() if key != "annotations"}
     metadata |= {"annotations": annotations} if annotations else {}
-    put(local, slice_ | {"metadata": metadata}, ("endpoints", "ports", "metadata"))
+    create_or_update(local, slice_ | {"metadata": metadata}, ("endpoints", "ports", "metadata"))
 
 
 def publish_client_ca(
@@ -214,7 +214,7 @@ def publish_client_ca(
         values = _json_list(data.get(key, "[]"))
         if value not in values:
             data[key] = json.dumps([*values, value], separators=(",", ":"))
-    put(local, desired | {"data": data}, ("data",))
+    create_or_update(local, desired | {"data": data}, ("data",))
 
 
 def _json_list(text: str) -> list[Any]:
@@ -252,7 +252,7 @@ def create_missing(local: Local, wanted: Object) -> None:
             local.create(wanted)
 
 
-def put(local: Local, wanted: Object, fields: Iterable[str]) -> None:
+def create_or_update(local: Local, wanted: Object, fields: Iterable[str]) -> None:
     """An existing object is updated only in `fields`."""
     found = local.get(wanted)
     if found is None:

@@ -29,15 +29,15 @@ def objects() -> list[Object]:
         if not words or line.startswith("#"):
             continue
         if line.startswith("  "):
-            found[-1].setdefault("rules", []).append(rule(words))
+            found[-1].setdefault("rules", []).append(parse_rule(words))
         elif words[0] == "role":
-            found.append(role(words[1:]))
+            found.append(parse_role(words[1:]))
         else:
-            found.append(binding(words[1:]))
+            found.append(parse_binding(words[1:]))
     return found
 
 
-def controllers() -> list[Object]:
+def controller_roles() -> list[Object]:
     """The roles that are generated from the controllers' declared writes, in addition to Kubernetes' own ones for the
     same controllers.
 
@@ -54,9 +54,9 @@ def controllers() -> list[Object]:
     return made
 
 
-def role(words: list[str]) -> Object:
+def parse_role(words: list[str]) -> Object:
     name, *rest = words
-    made = head("ClusterRole", "Role", name)
+    made = new_object("ClusterRole", "Role", name)
     if "<-" in rest:
         at = rest.index("<-")
         key, value = rest[at + 1].split("=")
@@ -66,7 +66,7 @@ def role(words: list[str]) -> Object:
     return made
 
 
-def rule(words: list[str]) -> Object:
+def parse_rule(words: list[str]) -> Object:
     verbs, second, *rest = words
     if not rest:
         return {"verbs": verbs.split(","), "nonResourceURLs": second.split(",")}
@@ -77,17 +77,17 @@ def rule(words: list[str]) -> Object:
     return made
 
 
-def binding(words: list[str]) -> Object:
+def parse_binding(words: list[str]) -> Object:
     name, reference, *subjects = words
     kind, _, target = reference.partition(":")
-    made = head("ClusterRoleBinding", "RoleBinding", name)
+    made = new_object("ClusterRoleBinding", "RoleBinding", name)
     made["roleRef"] = {"apiGroup": GROUP, "kind": kind, "name": target}
     if subjects:
-        made["subjects"] = [subject(each) for each in subjects]
+        made["subjects"] = [parse_subject(each) for each in subjects]
     return made
 
 
-def subject(word: str) -> Object:
+def parse_subject(word: str) -> Object:
     kind, _, name = word.partition(":")
     if kind == "ServiceAccount":
         namespace, _, name = name.partition("/")
@@ -95,7 +95,7 @@ def subject(word: str) -> Object:
     return {"apiGroup": GROUP, "kind": kind, "name": name}
 
 
-def head(cluster_kind: str, namespaced_kind: str, name: str) -> Object:
+def new_object(cluster_kind: str, namespaced_kind: str, name: str) -> Object:
     namespace, slash, rest = name.partition("/")
     metadata: Object = {
         "name": rest if slash else name,

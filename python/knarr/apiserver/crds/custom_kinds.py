@@ -22,7 +22,7 @@ PLURAL: Final = "customresourcedefinitions"
 #: The type that all custom objects have in common.
 TYPE: Final = "io.k8s.apimachinery.pkg.apis.meta.v1.PartialObjectMetadata"
 # A status update keeps the metadata of the object.
-_KEPT: Final = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")
+_PRESERVED_METADATA: Final = ("labels", "annotations", "finalizers", "ownerReferences", "generateName")
 
 
 def kinds(definition: Mapping[str, Any]) -> list[Kind]:
@@ -54,7 +54,7 @@ def _kind(name: str, spec: Object, names: Object, version: Object, selected: lis
         update=(meta_update(finalizers="any"),),
         has_status=has_status,
         generation=("*",),
-        prepare_status=tuple(steps.keep(f"metadata.{field}") for field in _KEPT),
+        prepare_status=tuple(steps.keep(f"metadata.{field}") for field in _PRESERVED_METADATA),
         subresources=tuple(_subresources(subresources)),
         selectable=tuple(Selectable(field, hidden=field not in own) for field in selected),
         columns=(NAME, *_columns(version)),
@@ -67,7 +67,7 @@ def _kind(name: str, spec: Object, names: Object, version: Object, selected: lis
             defined_by=(GROUP, PLURAL, name),
             webhook=_webhook(spec),
         ),
-        deprecation=deprecation(spec, version),
+        deprecation=deprecation_warning(spec, version),
     )
 
 
@@ -76,7 +76,7 @@ def _webhook(spec: Mapping[str, Any]) -> Object | None:
     return conversion.get("webhook") if conversion.get("strategy") == "Webhook" else None
 
 
-def untrusted(definition: Mapping[str, Any]) -> bool:
+def has_invalid_ca_bundle(definition: Mapping[str, Any]) -> bool:
     """Whether the certificate of its conversion webhook can never be verified, because `caBundle` has none."""
     bundle = ((_webhook(definition["spec"]) or {}).get("clientConfig") or {}).get("caBundle")
     if not bundle:
@@ -125,7 +125,7 @@ def _columns(version: Object) -> Iterator[Column]:
         )
 
 
-def deprecation(spec: Object, version: Object) -> str:
+def deprecation_warning(spec: Object, version: Object) -> str:
     """The warning for clients that use a deprecated version; empty for another one."""
     if not version.get("deprecated"):
         return ""
@@ -142,7 +142,7 @@ def deprecation(spec: Object, version: Object) -> str:
     return f"{group}/{version['name']} {kind} is deprecated{use}"
 
 
-class Summary(NamedTuple):
+class AcceptedNames(NamedTuple):
     """The names that a definition holds, which others in its group cannot use."""
 
     name: str
@@ -150,8 +150,8 @@ class Summary(NamedTuple):
     accepted: Mapping[str, Any]
 
 
-def summary(definition: Mapping[str, Any]) -> Summary:
-    return Summary(
+def accepted_names(definition: Mapping[str, Any]) -> AcceptedNames:
+    return AcceptedNames(
         definition["metadata"]["name"],
         definition["spec"]["group"],
         (definition.get("status") or {}).get("acceptedNames") or {},
@@ -183,10 +183,12 @@ def with_condition(
     return [*out, new]
 
 
-def accepted(definition: Mapping[str, Any], others: Iterable[Summary]) -> tuple[Object, tuple[str, str] | None]:
+def accept_names(
+    definition: Mapping[str, Any], others: Iterable[AcceptedNames]
+) -> tuple[Object, tuple[str, str] | None]:
     """The names that a definition gets, and the reason and message if some of them belong to another one."""
     wanted = definition["spec"]["names"]
-    have = summary(definition)
+    have = accepted_names(definition)
     taken = [one.accepted for one in others if one.group == have.group and one.name != have.name]
     resources = {
         name for one in taken for name in (one.get("plural"), one.get("singular"), *(one.get("shortNames") or ()))
@@ -217,16 +219,16 @@ def accepted(definition: Mapping[str, Any], others: Iterable[Summary]) -> tuple[
     return names, conflict
 
 
-def established(definition: Mapping[str, Any], others: Iterable[Summary], now: str) -> Object | None:
+def desired_status(definition: Mapping[str, Any], others: Iterable[AcceptedNames], now: str) -> Object | None:
     """The status that a definition should have; None if it has that already. Once established, it stays so."""
     old = definition.get("status") or {}
-    names, conflict = accepted(definition, others)
+    names, conflict = accept_names(definition, others)
     conditions = old.get("conditions") or []
     why = conflict or ("NoConflicts", "no conflicts found")
     new = with_condition(conditions, "NamesAccepted", conflict is None, why, now)
     if not is_true(definition, "Established"):
         why = ("NotAccepted", "not all names are accepted")
-        trusted = not untrusted(definition)
+        trusted = not has_invalid_ca_bundle(definition)
         if conflict is None and trusted:
             why = ("InitialNamesAccepted", "the initial names have been accepted")
         elif conflict is None:

@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from typing import Any, Final
 
 from knarr.apiserver.crds import custom_kinds
-from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, Summary
+from knarr.apiserver.crds.custom_kinds import GROUP, PLURAL, AcceptedNames
 from knarr.apiserver.local import Local, fence
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
@@ -29,17 +29,17 @@ log = logging.getLogger("knarr.apiserver")
 FINALIZER: Final = "customresourcecleanup.apiextensions.k8s.io"
 _MERGE: Final = "application/merge-patch+json"
 _MANAGER: Final = {"fieldManager": "kube-apiserver"}
-_PERIOD: Final = 1.0  # How often leadership and terminating kinds are checked.
+_POLL_SECONDS: Final = 1.0  # How often leadership and terminating kinds are checked.
 # What remains possible while a kind's definition is being deleted.
-_LEAVING: Final = ("delete", "deletecollection", "get", "list", "watch")
+_TERMINATING_VERBS: Final = ("delete", "deletecollection", "get", "list", "watch")
 
 
 @dataclass(frozen=True, slots=True)
-class _Known:
+class _DefinitionState:
     """A definition as it was last read."""
 
     revision: int
-    summary: Summary
+    summary: AcceptedNames
     pending: bool  # The leader has work to do for it.
     deleting: bool = False
     fingerprint: tuple[str, ...] = ()  # Changes whenever the served kinds would change.
@@ -47,13 +47,13 @@ class _Known:
     served: frozenset[str] = frozenset()  # The names of the served versions.
 
 
-class Definitions:
+class DefinitionController:
     """The kinds of all definitions, and the thread that keeps them up to date."""
 
     def __init__(self, registry: Registry, on_reconciled: Callable[[int], None]) -> None:
         self._on_reconciled = on_reconciled  # Gets this master's term, or 0 if it does not lead.
         self._registry = registry
-        self._known: dict[str, _Known] = {}
+        self._known: dict[str, _DefinitionState] = {}
         self._seen = 0
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="knarr-definitions")
@@ -90,12 +90,12 @@ class Definitions:
     def _run(self) -> None:
         while not self._ended.is_set():
             try:
-                self._registry.gateway.defined(self._seen, _PERIOD)
+                self._registry.gateway.defined(self._seen, _POLL_SECONDS)
                 if not self._ended.is_set():
                     self.reconcile()
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 log.warning("could not read the definitions", extra={"error": str(error)})
-                self._ended.wait(_PERIOD)
+                self._ended.wait(_POLL_SECONDS)
 
     def _update(self, name: str, term: int) -> None:
         local = fence(self._registry.local, term)
@@ -104,7 +104,7 @@ class Definitions:
             definition = local.request("get", GROUP, "v1", PLURAL, name=name, query={"resourceVersion": "0"})
             now = format_time(datetime.now(UTC))
             others = [known.summary for known in self._known.values()]
-            status = custom_kinds.established(definition, others, now)
+            status = custom_kinds.desired_status(definition, others, now)
             deleting = "deletionTimestamp" in definition["metadata"]
             if term and status and not deleting:
                 wanted = definition | {"status": definition["status"] | status}
@@ -115,7 +115,7 @@ class Definitions:
             else:
                 self._serve(name, definition, pending=status is not None or deleting)
                 if term and deleting:
-                    self._empty(local, definition, now)
+                    self._delete_instances(local, definition, now)
         except StatusError as error:
             if error.code not in (404, 409):  # It has changed meanwhile, so it will be read again.
                 raise
@@ -137,7 +137,9 @@ class Definitions:
             (metadata["uid"], str(metadata["generation"]), json.dumps(accepted, sort_keys=True)) if established else ()
         )
         deleting = "deletionTimestamp" in metadata
-        new = _Known(int(metadata["resourceVersion"]), custom_kinds.summary(definition), pending, deleting, fingerprint)
+        new = _DefinitionState(
+            int(metadata["resourceVersion"]), custom_kinds.accepted_names(definition), pending, deleting, fingerprint
+        )
         plural = accepted.get("plural", "")
         if known is not None and known.fingerprint == fingerprint:
             new = replace(new, plural=known.plural, served=known.served)
@@ -149,7 +151,7 @@ class Definitions:
             served = frozenset(kind.version for kind in kinds if kind.custom and kind.custom.served)
             if known is not None:
                 self._remove(known, served)
-            if self._overlaps(new.summary.group, plural):
+            if self._is_built_in(new.summary.group, plural):
                 log.warning("a definition is not served: a built-in kind has its name", extra={"definition": name})
             else:
                 self._registry.add_kinds(*kinds)
@@ -157,19 +159,19 @@ class Definitions:
         elif known is not None:
             self._remove(known, frozenset())
         if deleting and new.served and (known is None or not known.deleting or known.fingerprint != fingerprint):
-            self._registry.restrict_kind(new.summary.group, plural, _LEAVING)
+            self._registry.restrict_kind(new.summary.group, plural, _TERMINATING_VERBS)
         self._known[name] = new
 
-    def _overlaps(self, group: str, plural: str) -> bool:
+    def _is_built_in(self, group: str, plural: str) -> bool:
         return any(
             (each["group"], each["plural"]) == (group, plural) and "custom" not in each for each in self._registry.kinds
         )
 
-    def _remove(self, known: _Known, kept: frozenset[str]) -> None:
+    def _remove(self, known: _DefinitionState, kept: frozenset[str]) -> None:
         for version in known.served - kept:
             self._registry.remove_kind(known.summary.group, version, known.plural)
 
-    def _empty(self, local: Local, definition: Object, now: str) -> None:
+    def _delete_instances(self, local: Local, definition: Object, now: str) -> None:
         """Delete the objects of a deleted definition. Once they are gone, the definition may go too."""
         metadata, known = definition["metadata"], self._known[definition["metadata"]["name"]]
         if FINALIZER not in metadata.get("finalizers", ()):

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("knarr.apiserver")
 
 LEVEL: Final = 5  # the feature level that allows encrypted values
-_BATCH: Final = 64  # Secrets that are rewritten at once
+_BATCH_SIZE: Final = 64  # Secrets that are rewritten at once
 _BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records end the wait early.
 _IDLE_SECONDS: Final = 10.0
 _GRACE_SECONDS: Final = 1.0  # The delay before a compaction, which lets requests and watches pass its revision.
@@ -44,7 +44,7 @@ _KEPT_COPIES: Final = ("store.old", "replaced/*/store", "backups/*.tar", "backup
 
 
 @contextmanager
-def key_errors() -> Iterator[None]:
+def translate_key_errors() -> Iterator[None]:
     """Turns the errors of a start into OpenError."""
     try:
         yield
@@ -55,7 +55,7 @@ def key_errors() -> Iterator[None]:
 
 
 @contextmanager
-def _locked_if_free(directory: Path) -> Iterator[bool]:
+def _try_lock(directory: Path) -> Iterator[bool]:
     """Yields whether it has the directory's lock."""
     make_directory(directory, 0o700)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -91,7 +91,7 @@ class EncryptionManager:
         """Call this before anything else uses the store. Unless this master can read and write all Secrets, it closes
         the store and raises OpenError."""
         try:
-            with key_errors():
+            with translate_key_errors():
                 made = cls(store, file, options)
                 for key_id in filter(None, (made._state().key, *made._core.census())):
                     made._key(key_id)
@@ -117,7 +117,7 @@ class EncryptionManager:
             "keyring": self._core.keyring(key.secret, []),
             "change": encode(Change(purge=False, finished=True)),
             "rewritten": key.id.encode(),
-            f"masters/{self._name}": encode(Report(self._me().member, key.id)),
+            f"masters/{self._name}": encode(Report(self._this_master().member, key.id)),
         }
         if self._core.write(records, {"keyring": 0}):
             self._file.make_current(key)
@@ -222,7 +222,7 @@ class EncryptionManager:
         records = {"keyring": self._core.keyring(key.secret, others), "change": encode(change)}
         return self._core.write(records, state.unchanged())
 
-    def _me(self) -> Master:
+    def _this_master(self) -> Master:
         return Master(self._name, 0 if self._on_etcd else self._store.standing()["member"], True)
 
     def _masters(self) -> list[Master]:
@@ -260,7 +260,7 @@ class EncryptionManager:
         if not self._store.standing()["serves"]:
             return True, ""  # waiting for a leader here would hold up `stop`
         state = self._current_state()
-        before = state.report(self._me())
+        before = state.report(self._this_master())
         report = replace(before, problem="")
         try:
             with self._file_lock:
@@ -273,7 +273,7 @@ class EncryptionManager:
             report = replace(report, problem=str(error))
         try:
             if not state.change.finished and self._store.standing()["leads"]:
-                self._lead(state)
+                self._step_as_leader(state)
         except OSError as error:
             report = replace(report, problem=report.problem or str(error))
         if report != before:
@@ -287,7 +287,7 @@ class EncryptionManager:
             self._store.purge(state.revision("rewritten"))
             return replace(report, purged=state.keyring)
         # A backup that is being made may have plain values, and would look newer than the purge.
-        with _locked_if_free(self._data_dir / _BACKUP_SCRATCH) as is_free:
+        with _try_lock(self._data_dir / _BACKUP_SCRATCH) as is_free:
             if not is_free:
                 return report
             self._store.purge(state.revision("rewritten"))
@@ -304,9 +304,9 @@ class EncryptionManager:
     def _find(self, patterns: tuple[str, ...]) -> list[Path]:
         return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
 
-    def _lead(self, state: State) -> None:
+    def _step_as_leader(self, state: State) -> None:
         """Take the leader's next step in a change. Its write wakes all masters for theirs."""
-        while not state.rewritten and self._core.rewrite(state.key, _BATCH):
+        while not state.rewritten and self._core.rewrite(state.key, _BATCH_SIZE):
             if self._stopped.is_set() or self._state().key != state.key:
                 return
         masters = self._masters()

@@ -14,11 +14,11 @@ from knarr.apiserver.openapi.type_tables import table
 from knarr.kits.objects import Object
 
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
-_JUNCTORS: Final = ("allOf", "anyOf", "oneOf", "not")
-_LEFT_OUT: Final = ("id", "$schema", "example", "externalDocs")
+_COMBINATORS: Final = ("allOf", "anyOf", "oneOf", "not")
+_OMITTED_KEYS: Final = ("id", "$schema", "example", "externalDocs")
 _PRESERVE: Final = "x-kubernetes-preserve-unknown-fields"
 _EMBEDDED: Final = "x-kubernetes-embedded-resource"
-_EITHER: Final = [{"type": "integer"}, {"type": "string"}]
+_INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
 
 
 def name(kind: Mapping[str, Any]) -> str:
@@ -45,7 +45,7 @@ def _descriptions() -> Object:
     return fields | {"list": docs[f"{META}PartialObjectMetadataList"]["f"]["metadata"]["d"]}
 
 
-def _typical(version: int, prefix: str) -> Object:
+def _common_properties(version: int, prefix: str) -> Object:
     docs = _descriptions()
     return {
         "apiVersion": {"description": docs["apiVersion"], "type": "string"},
@@ -65,7 +65,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
 
     def named(of: str) -> Object:
         gvk = {"group": kind["group"], "kind": of, "version": kind["version"]}
-        fields = [{"fieldPath": one["field"]} for one in kind["selectable"] if not _hidden(one)]
+        fields = [{"fieldPath": one["field"]} for one in kind["selectable"] if not _is_hidden(one)]
         return {"x-kubernetes-group-version-kind": [gvk]} | (
             {"x-kubernetes-selectable-fields": fields} if fields else {}
         )
@@ -74,9 +74,9 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
         # kubectl would refuse every field beside those that are listed.
         one: Object = {"type": "object"}
     else:
-        one = _converted(version, schema)
+        one = _convert(version, schema)
         _embed(version, prefix, one)
-        one["properties"] = one.get("properties", {}) | _typical(version, prefix)
+        one["properties"] = one.get("properties", {}) | _common_properties(version, prefix)
     doc = (
         f"List of {kind['plural']}. More info: "
         "https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md"
@@ -87,36 +87,36 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
         "description": f"{list_kind(kind)} is a list of {kind['kind']}",
         "type": "object",
         "required": ["items"],
-        "properties": _typical(version, prefix) | {"items": items, "metadata": metadata},
+        "properties": _common_properties(version, prefix) | {"items": items, "metadata": metadata},
     }
     return {name(kind): one | named(kind["kind"]), list_name(kind): many | named(list_kind(kind))}
 
 
-def _hidden(selectable: Mapping[str, Any]) -> bool:
+def _is_hidden(selectable: Mapping[str, Any]) -> bool:
     return bool(selectable.get("hidden")) or str(selectable["field"]).startswith("metadata.")
 
 
-def _converted(version: int, schema: Object) -> Object:
+def _convert(version: int, schema: Object) -> Object:
     """Convert a schema and its subschemas to the published form."""
-    out = {key: value for key, value in schema.items() if key not in _LEFT_OUT}
+    out = {key: value for key, value in schema.items() if key not in _OMITTED_KEYS}
     if schema.get("x-kubernetes-int-or-string") and version == 3:
         first = (schema.get("allOf") or [{}])[0]
-        if "anyOf" not in schema and first.get("anyOf") != _EITHER:
-            out["anyOf"] = _EITHER
-        elif _EITHER not in (schema.get("anyOf"), first.get("anyOf")):
-            out["allOf"] = [{"anyOf": _EITHER}, *schema.get("allOf", [])]
+        if "anyOf" not in schema and first.get("anyOf") != _INT_OR_STRING:
+            out["anyOf"] = _INT_OR_STRING
+        elif _INT_OR_STRING not in (schema.get("anyOf"), first.get("anyOf")):
+            out["allOf"] = [{"anyOf": _INT_OR_STRING}, *schema.get("allOf", [])]
     if version == 2:
         _simplify(out)
     if "properties" in out:
-        out["properties"] = {key: _converted(version, inner) for key, inner in out["properties"].items()}
+        out["properties"] = {key: _convert(version, inner) for key, inner in out["properties"].items()}
     for key in ("items", "additionalProperties"):
         if isinstance(out.get(key), dict):
-            out[key] = _converted(version, out[key])
+            out[key] = _convert(version, out[key])
     return out
 
 
 def _simplify(schema: Object) -> None:
-    for key in _JUNCTORS:
+    for key in _COMBINATORS:
         schema.pop(key, None)
     required = schema.get("required", [])
     if schema.pop("nullable", False):
@@ -146,6 +146,6 @@ def _embed(version: int, prefix: str, schema: Object) -> None:
         if isinstance(each, dict):
             _embed(version, prefix, each)
     if schema.get(_EMBEDDED) and not (version == 2 and schema.get(_PRESERVE)):
-        schema["properties"] = schema.get("properties", {}) | _typical(version, prefix)
+        schema["properties"] = schema.get("properties", {}) | _common_properties(version, prefix)
         required = schema.get("required", [])
         schema["required"] = [*required, *(key for key in ("kind", "apiVersion") if key not in required)]

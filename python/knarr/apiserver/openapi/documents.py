@@ -93,7 +93,7 @@ SCALARS: dict[str, tuple[str, Object]] = {
     ),
 }
 
-PLAIN: dict[str, Object] = {
+PRIMITIVES: dict[str, Object] = {
     "string": {"type": "string"},
     "bool": {"type": "boolean"},
     "int32": {"type": "integer", "format": "int32"},
@@ -101,7 +101,7 @@ PLAIN: dict[str, Object] = {
     "double": {"type": "number", "format": "double"},
     "bytes": {"type": "string", "format": "byte"},
 }
-ZERO: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64": 0, "double": 0.0}
+ZERO_VALUES: dict[str, Any] = {"string": "", "bool": False, "int32": 0, "int64": 0, "double": 0.0}
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +155,7 @@ class Schemas:
 
     def schemas(self, names: Iterable[str]) -> Object:
         scalars = {name: schema for name, schema in SCALARS.values()}
-        return {n: self.scalar(n, scalars[n]) if n in scalars else self.of_type(n) for n in self.closure(names)}
+        return {n: self.scalar(n, scalars[n]) if n in scalars else self.type_schema(n) for n in self.closure(names)}
 
     def scalar(self, name: str, schema: Object) -> Object:
         # v3 can express that a value has one of two types.
@@ -165,7 +165,7 @@ class Schemas:
             return kept | {"oneOf": [{"type": t} for t in either]}
         return schema
 
-    def of_type(self, name: str) -> Object:
+    def type_schema(self, name: str) -> Object:
         of = self.by_name[name]
         docs = self.descriptions.get(name, {})
         out: Object = {}
@@ -196,8 +196,8 @@ class Schemas:
                 out["default"] = docs["default"]
             elif shape.startswith("#") and not field.get("x"):
                 out["default"] = {}
-            elif field.get("z") and not field.get("x") and shape in ZERO:
-                out["default"] = ZERO[shape]
+            elif field.get("z") and not field.get("x") and shape in ZERO_VALUES:
+                out["default"] = ZERO_VALUES[shape]
         if docs.get("enum"):
             (out["items"] if shape.startswith("[]") else out)["enum"] = docs["enum"]
         if field.get("k"):
@@ -217,8 +217,8 @@ class Schemas:
             return {"type": "array", "items": self.element(shape[2:])}
         if shape.startswith("{}"):
             return {"type": "object", "additionalProperties": self.element(shape[2:])}
-        if shape in PLAIN:
-            return dict(PLAIN[shape])
+        if shape in PRIMITIVES:
+            return dict(PRIMITIVES[shape])
         name = SCALARS[shape][0] if shape in SCALARS else self.types[int(shape.split("#")[1])]["n"]
         ref = {"$ref": self.prefix + name}
         # In v3, a $ref must be the only key.
@@ -228,21 +228,21 @@ class Schemas:
         out = self.shape(shape)
         if self.version == 2:
             return out
-        if shape in ZERO:
-            return out | {"default": ZERO[shape]}
+        if shape in ZERO_VALUES:
+            return out | {"default": ZERO_VALUES[shape]}
         if shape.startswith("#"):
             return {"default": {}, "allOf": [out]}
         return out
 
 
 #: The types that the operations of custom kinds use.
-COMMON = frozenset(
+COMMON_TYPES = frozenset(
     {META + name for name in ("DeleteOptions", "ListMeta", "ObjectMeta", "Patch", "Status", "WatchEvent")}
     | {"io.k8s.api.autoscaling.v1.Scale"}
 )
 
 
-def roots(kinds: Iterable[Kind]) -> Iterator[str]:
+def root_types(kinds: Iterable[Kind]) -> Iterator[str]:
     """The types that the operations of these kinds use."""
     yield from (META + name for name in ("APIResourceList", "DeleteOptions", "Patch", "Status", "WatchEvent"))
     for kind in kinds:
@@ -252,7 +252,7 @@ def roots(kinds: Iterable[Kind]) -> Iterator[str]:
             yield openapi_paths.body_type(kind, sub)
 
 
-class BuiltIn:
+class BuiltInDocuments:
     """The documents of the built-in kinds, built at their first request. `v2` holds the paths and the definitions
     without their braces, so that those of custom kinds can be appended."""
 
@@ -269,7 +269,7 @@ class BuiltIn:
                 "openapi": "3.0.0",
                 "info": self.info,
                 "paths": openapi_paths.paths(3, kinds, made.by_name),
-                "components": {"schemas": made.schemas(roots(kinds)), "securitySchemes": SECURITY},
+                "components": {"schemas": made.schemas(root_types(kinds)), "securitySchemes": SECURITY},
             }
             out[path] = encode(document)
         return out
@@ -278,13 +278,13 @@ class BuiltIn:
     def shared(self) -> Object:
         """The v3 schemas that the operations of custom kinds need."""
         made = Schemas(3, self.kinds, table("types")["types"], table("descriptions"))
-        return made.schemas(COMMON)
+        return made.schemas(COMMON_TYPES)
 
     def swagger(self) -> Object:
         made = Schemas(2, self.kinds, table("types")["types"], table("descriptions"))
         return {
             "paths": openapi_paths.paths(2, self.kinds, made.by_name),
-            "definitions": made.schemas(roots(self.kinds)),
+            "definitions": made.schemas(root_types(self.kinds)),
         }
 
     @cached_property
@@ -298,7 +298,7 @@ class BuiltIn:
         return gnostic.encode(head | self.swagger() | {"security": [{"BearerToken": []}]})
 
 
-class OfCustom:
+class CustomDocuments:
     """The documents of one group version's custom kinds. `schema_of` reads a kind's schema."""
 
     def __init__(self, kinds: Sequence[Kind], schema_of: Callable[[Kind], Object]) -> None:
@@ -311,7 +311,7 @@ class OfCustom:
         for kind in self.kinds:
             made |= custom_schemas.schemas(version, kind, self._schema_of(kind))
         named = [{**kind, "type": custom_schemas.name(kind)} for kind in self.kinds]
-        known = made.keys() | COMMON
+        known = made.keys() | COMMON_TYPES
         return {"paths": openapi_paths.paths(version, named, dict.fromkeys(known)), "definitions": made}
 
     @cached_property
@@ -333,7 +333,7 @@ def group_versions(kinds: Iterable[Kind]) -> dict[str, list[Kind]]:
     return dict(sorted(out.items()))
 
 
-def _same(kinds: Sequence[Kind], others: Sequence[Kind]) -> bool:
+def _are_identical(kinds: Sequence[Kind], others: Sequence[Kind]) -> bool:
     return len(kinds) == len(others) and all(one is other for one, other in zip(kinds, others, strict=True))
 
 
@@ -352,14 +352,16 @@ class Documents:
         self.remote = {"apis/{}/{}".format(*version): each for version, each in sorted((remote or {}).items())}
         self.info = {"title": "Kubernetes", "version": version}
         own = [kind for kind in kinds if kind.get("type") and "custom" not in kind]
-        reused = before is not None and _same(before.built_in.kinds, own)
-        self.built_in: BuiltIn = before.built_in if before is not None and reused else BuiltIn(own, self.info)
-        self.custom: dict[str, OfCustom] = {}
+        reused = before is not None and _are_identical(before.built_in.kinds, own)
+        self.built_in: BuiltInDocuments = (
+            before.built_in if before is not None and reused else BuiltInDocuments(own, self.info)
+        )
+        self.custom: dict[str, CustomDocuments] = {}
         self._v3: dict[str, bytes] = {} if before is None or not reused else dict(before._v3)
         for path, some in group_versions(kind for kind in kinds if "custom" in kind).items():
             known = before.custom.get(path) if before is not None else None
-            if known is None or not _same(known.kinds, some):
-                known = OfCustom(some, schema_of or (lambda kind: {}))
+            if known is None or not _are_identical(known.kinds, some):
+                known = CustomDocuments(some, schema_of or (lambda kind: {}))
                 self._v3.pop(path, None)
             self.custom[path] = known
         self._v3 = {path: body for path, body in self._v3.items() if path in self.custom}
@@ -414,7 +416,7 @@ class Documents:
         """The paths and definitions of aggregated APIs. If names collide, the local or else the first one wins."""
         merged: Object = {"paths": {}, "definitions": {}}
         parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
-        local: list[BuiltIn | OfCustom] = [self.built_in, *self.custom.values()] if parts else []
+        local: list[BuiltInDocuments | CustomDocuments] = [self.built_in, *self.custom.values()] if parts else []
         taken = {name for each in local for name in json.loads(b"{%s}" % each.v2[1])}
         for part in parts:
             merged["paths"] |= part["paths"]

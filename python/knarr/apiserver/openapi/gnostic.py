@@ -40,7 +40,7 @@ def _any(value: Any) -> bytes:
     return text(2, json.dumps(value, separators=(",", ":"), ensure_ascii=False) + "\n")
 
 
-def _named(name: str, value: bytes) -> bytes:
+def _named_value(name: str, value: bytes) -> bytes:
     return text(1, name) + delimited(2, value)
 
 
@@ -157,20 +157,20 @@ def _parameter(value: Any) -> bytes:
 
 
 def _responses(value: Any) -> bytes:
-    return b"".join(delimited(1, _named(code, delimited(1, message("Response", r)))) for code, r in value.items())
+    return b"".join(delimited(1, _named_value(code, delimited(1, message("Response", r)))) for code, r in value.items())
 
 
 def _requirement(value: Any) -> bytes:
-    return b"".join(delimited(1, _named(n, b"".join(text(1, s) for s in scopes))) for n, scopes in value.items())
+    return b"".join(delimited(1, _named_value(n, b"".join(text(1, s) for s in scopes))) for n, scopes in value.items())
 
 
-SPECIAL: Mapping[str, Encode] = {
+CUSTOM_ENCODERS: Mapping[str, Encode] = {
     "any": _any,
     "Parameter": _parameter,
     "Responses": _responses,
     "SecurityRequirement": _requirement,
     "Paths": lambda value: b"".join(
-        delimited(2, _named(path, message("PathItem", item))) for path, item in value.items()
+        delimited(2, _named_value(path, message("PathItem", item))) for path, item in value.items()
     ),
     "Security": lambda value: delimited(2, message("ApiKey", value)),
     "SchemaItem": lambda value: delimited(1, message("Schema", value)),
@@ -193,9 +193,9 @@ def _field(number: int, form: str, value: Any) -> bytes:
         return varint(number << 3 | 1) + struct.pack("<d", value)
     if form.startswith("map:"):
         inner = form.removeprefix("map:")
-        encode = SPECIAL.get(inner) or (lambda v: message(inner, v))
-        return delimited(number, b"".join(delimited(1, _named(name, encode(v))) for name, v in value.items()))
-    encode = SPECIAL.get(form) or (lambda v: message(form, v))
+        encode = CUSTOM_ENCODERS.get(inner) or (lambda v: message(inner, v))
+        return delimited(number, b"".join(delimited(1, _named_value(name, encode(v))) for name, v in value.items()))
+    encode = CUSTOM_ENCODERS.get(form) or (lambda v: message(form, v))
     return delimited(number, encode(value))
 
 
@@ -205,7 +205,7 @@ def message(name: str, value: Mapping[str, Any]) -> bytes:
     out = []
     for key, part in value.items():
         if key.startswith("x-"):
-            out.append(delimited(fields["x"][0], _named(key, _any(part))))
+            out.append(delimited(fields["x"][0], _named_value(key, _any(part))))
             continue
         if key not in fields:
             raise ValueError(f"{name} has no field {key!r}")

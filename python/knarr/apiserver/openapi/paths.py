@@ -83,7 +83,7 @@ def _camel(text: str) -> str:
     return "".join(part[:1].upper() + part[1:] for part in text.replace("-", ".").split("."))
 
 
-class Writer:
+class OperationBuilder:
     """Operations in the format of one version."""
 
     def __init__(self, version: int, known: Mapping[str, Any], custom: bool) -> None:
@@ -155,14 +155,14 @@ class Writer:
 
 def paths(version: int, kinds: Iterable[Kind], known: Mapping[str, Any]) -> Object:
     """The sorted `paths` object. `known` has the names of the types with a schema."""
-    writers = {custom: Writer(version, known, custom) for custom in (False, True)}
+    writers = {custom: OperationBuilder(version, known, custom) for custom in (False, True)}
     out: Object = {}
     for kind in kinds:
-        _of_kind(writers["custom" in kind], kind, out)
+        _add_kind_paths(writers["custom" in kind], kind, out)
     return dict(sorted(out.items()))
 
 
-def _of_kind(writer: Writer, kind: Kind, out: Object) -> None:
+def _add_kind_paths(writer: OperationBuilder, kind: Kind, out: Object) -> None:
     group, version, name = kind["group"], kind["version"], kind["kind"]
     root = f"/apis/{group_version(group, version)}" if group else f"/api/{version}"
     family = _camel((group or "core").removesuffix(".k8s.io").removesuffix(".authorization")) + _camel(version)
@@ -222,12 +222,14 @@ def _of_kind(writer: Writer, kind: Kind, out: Object) -> None:
     if one:
         out[f"{collection}/{{name}}"] = one | {"parameters": named}
     for sub in kind.get("subresources") or ():
-        out[f"{collection}/{{name}}/{sub['name']}"] = _of_subresource(writer, kind, sub, family, scope) | {
+        out[f"{collection}/{{name}}/{sub['name']}"] = _subresource_operations(writer, kind, sub, family, scope) | {
             "parameters": named
         }
 
 
-def _of_subresource(writer: Writer, kind: Kind, sub: Mapping[str, Any], family: str, scope: str) -> Object:
+def _subresource_operations(
+    writer: OperationBuilder, kind: Kind, sub: Mapping[str, Any], family: str, scope: str
+) -> Object:
     name, of = kind["kind"], body_type(kind, sub)
     own = bool(sub.get("kind")) and sub["kind"] != name
     gvk = {

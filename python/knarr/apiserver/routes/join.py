@@ -38,10 +38,10 @@ if TYPE_CHECKING:
 
 JOIN, CERTIFICATES, LEAVE = "/knarr/v1/join", "/knarr/v1/certificates", "/knarr/v1/leave"
 NODE_PREFIX = "system:node:"
-ADDRESS = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
-MASTERS = "system:bootstrappers:knarr:masters"  # the group of a token for masters
+ADDRESS_ANNOTATION = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
+MASTER_TOKEN_GROUP = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
-ROTATION = "rotation.state"  # It exists in `pki` once a key has been replaced.
+ROTATION_FILE = "rotation.state"  # It exists in `pki` once a key has been replaced.
 RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
 KUBELET_PORT = 10250
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
@@ -55,31 +55,31 @@ def join(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/join"""
     body = request.object("knarr.dev/v1", "Join")
     if body.get("settingsOnly"):
-        for_masters = {"security": dict(server.security)} if MASTERS in request.user.groups else {}
+        for_masters = {"security": dict(server.security)} if MASTER_TOKEN_GROUP in request.user.groups else {}
         return answer(request, {"settings": dict(server.settings), **for_masters})
-    name, address = text(body, "name"), host_address(server, text(body, "address"))
+    name, address = required_string(body, "name"), host_address(server, required_string(body, "address"))
     check_name(server, name, address)
     member = body.get("member")
-    if member is not None and MASTERS not in request.user.groups:
+    if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
     if member is not None and requires_raft_ca(server) and not body.get("raftCA"):
         raise invalid("this host runs an older version of knarr than the masters; upgrade it first")
     if member is not None and body.get("security", {}) != server.security_fingerprints:
         keys = ", ".join(server.security_fingerprints) or "none"
         raise invalid(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
-    refuse_unreachable(address)
-    response: Object = {"settings": dict(server.settings), "masters": masters(server), "group": server.group}
+    require_reachable(address)
+    response: Object = {"settings": dict(server.settings), "masters": master_addresses(server), "group": server.group}
     if member is None:
         public_keys = requested_keys(server, name, address, body)
-        claim(server, name, address, may_replace=False)
+        claim_name(server, name, address, may_replace=False)
         joined = hosts.admit(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
-        response["certificates"] = signed(server, name, address, public_keys, joined)
+        response["certificates"] = sign_certificates(server, name, address, public_keys, joined)
         response["authorities"] = (pki_dir(server) / "ca.crt").read_text()
         return answer(request, response)
-    refuse_taken(server, name, address)
-    replaced = membership.replaced_by(server, name) if body.get("replaces") else None
+    require_unused_identity(server, name, address)
+    replaced = membership.replaceable_member(server, name) if body.get("replaces") else None
     # with the CA's key, a master can be any node anyway
-    claim(server, name, address, may_replace=True, may_move=replaced is not None)
+    claim_name(server, name, address, may_replace=True, may_move=replaced is not None)
     if is_on_etcd(server):
         response["keys"] = admit_master(server, name, body)
         response["store"] = server.shares
@@ -106,7 +106,7 @@ def admit_master(server: RouteContext, name: str, body: Object) -> dict[str, str
         joined = hosts.admit(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
         files["joined"] = f"{name}:{joined}"
     # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
-    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION) if (folder / file).exists()}
+    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if (folder / file).exists()}
 
 
 def requires_raft_ca(server: RouteContext) -> bool:
@@ -120,15 +120,15 @@ def renew(server: RouteContext, request: Request) -> Response:
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
     name = request.user.name.removeprefix(NODE_PREFIX)
-    address = host_address(server, text(body, "address"))
+    address = host_address(server, required_string(body, "address"))
     node = node_of(server, name)
     if node is None:
         raise StatusError.forbidden("", "", "", f"node {name} is not registered")
     if address not in internal_addresses(node):
         raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
-    joined = "".join(request.user.extra.get(hosts.JOINED, ())[:1])
+    joined = "".join(request.user.extra.get(hosts.JOIN_TIME_KEY, ())[:1])
     keys = requested_keys(server, name, address, body)
-    certificates = signed(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
+    certificates = sign_certificates(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
     record_address(server, name, address)
     return answer(request, {"certificates": certificates})
 
@@ -136,7 +136,7 @@ def renew(server: RouteContext, request: Request) -> Response:
 def leave(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
     body = request.object("knarr.dev/v1", "Departure")
-    name = text(body, "name")
+    name = required_string(body, "name")
     if "system:masters" not in request.user.groups and request.user.name != f"{NODE_PREFIX}{name}":
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
     is_master = CONTROL_PLANE in (node_of(server, name) or {}).get("metadata", {}).get("labels", {})
@@ -150,17 +150,17 @@ def leave(server: RouteContext, request: Request) -> Response:
             if error.code != 404:
                 raise
     # A master that still votes keeps its access. On etcd, a stopped one is listed until its lease ends.
-    stays = [each for each in server.store.members()[1] if not is_on_etcd(server) or is_own(server, each)]
+    stays = [each for each in server.store.members()[1] if not is_on_etcd(server) or is_this_member(server, each)]
     if len(name) <= REVOCABLE_LENGTH_MAX and NODE_NAME.fullmatch(name) and all(each["name"] != name for each in stays):
         hosts.revoke(server.local, name, is_master)
     return answer(request, {"name": name})
 
 
-def is_own(server: RouteContext, member: Object) -> bool:
+def is_this_member(server: RouteContext, member: Object) -> bool:
     return bool(member["id"] == server.store.standing()["member"])
 
 
-def text(body: Object, field: str) -> str:
+def required_string(body: Object, field: str) -> str:
     value = body.get(field)
     if not isinstance(value, str) or not value:
         raise StatusError.bad_request(f"{field} is required")
@@ -200,7 +200,7 @@ def check_name(server: RouteContext, name: str, address: str) -> None:
         raise Conflict(f"{name} belongs to a master, a Service or a pod")
 
 
-def refuse_unreachable(address: str) -> None:
+def require_reachable(address: str) -> None:
     """Masters connect to the node for logs, exec and port-forward. Nothing listens there yet, but "connection refused"
     proves that the address is reachable."""
     try:
@@ -224,14 +224,14 @@ def requested_keys(server: RouteContext, name: str, address: str, body: Object) 
     # each master's own certificate contains only its own names
     members = server.store.members()[1]
     addresses = [each["address"].rpartition(":")[0].strip("[]") for each in members]
-    refuse_taken(server, name, address, [*(each["name"] for each in members), *addresses])
+    require_unused_identity(server, name, address, [*(each["name"] for each in members), *addresses])
     try:
         return {file: requested_key(str(requests[file])) for file in files}
     except ValueError as cause:
         raise StatusError.bad_request(f"requests: {cause}") from None
 
 
-def signed(
+def sign_certificates(
     server: RouteContext, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
 ) -> dict[str, str]:
     """A node's certificates for these keys. Raises StatusError."""
@@ -248,7 +248,7 @@ def signed(
     return {leaf.file: pem_of(sign(leaf, keys[leaf.file], authority, key)) for leaf in leaves}
 
 
-def refuse_taken(server: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
+def require_unused_identity(server: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
     """Raises StatusError if a certificate for this name and address could impersonate a master or another node.
     `masters` adds reserved names and addresses to those in this server's certificate."""
     from cryptography import x509
@@ -263,7 +263,11 @@ def refuse_taken(server: RouteContext, name: str, address: str, masters: Iterabl
             raise Conflict(f"{given} belongs to a master")
     for lease in server.local.list("coordination.k8s.io", "v1", "leases", "kube-node-lease"):
         other = lease["metadata"]["name"]
-        if other != name and lease["metadata"].get("annotations", {}).get(ADDRESS) == address and renewed(lease):
+        if (
+            other != name
+            and lease["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION) == address
+            and is_lease_current(lease)
+        ):
             raise Conflict(f"{address} is the address of node {other}")
 
 
@@ -285,7 +289,7 @@ def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
     ]
 
 
-def claim(server: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
+def claim_name(server: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
     """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
 
     may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
@@ -295,7 +299,7 @@ def claim(server: RouteContext, name: str, address: str, may_replace: bool, may_
     wanted: Object = {
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
-        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {ADDRESS: address}},
+        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {ADDRESS_ANNOTATION: address}},
         "spec": {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": f"{now:%FT%T.%fZ}"},
     }
     found = server.local.get(wanted)
@@ -305,14 +309,16 @@ def claim(server: RouteContext, name: str, address: str, may_replace: bool, may_
             return
         node = node_of(server, name)
         # The first master never joined, so its Lease has no address.
-        holder = found["metadata"].get("annotations", {}).get(ADDRESS) or next(iter(internal_addresses(node or {})), "")
-        if holder != address and renewed(found) and not may_move:
+        holder = found["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION) or next(
+            iter(internal_addresses(node or {})), ""
+        )
+        if holder != address and is_lease_current(found) and not may_move:
             raise Conflict(f"node {name} already exists, at {holder or 'another host'}")
-        if node is not None and renewed(found) and not may_replace:
+        if node is not None and is_lease_current(found) and not may_replace:
             # The host may just have been reset. Then the Lease expires, and a later attempt succeeds.
             raise Conflict(f"node {name} was alive within the last {LEASE_SECONDS} s", {"retryAfterSeconds": 2})
         metadata = found["metadata"]
-        metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS: address}
+        metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS_ANNOTATION: address}
         server.local.update(found | {"spec": wanted["spec"]})
     except StatusError as error:
         if error.code == 409 and "name" in (error.details or {}):  # somebody else has written it since
@@ -320,7 +326,7 @@ def claim(server: RouteContext, name: str, address: str, may_replace: bool, may_
         raise
 
 
-def renewed(lease: Object) -> bool:
+def is_lease_current(lease: Object) -> bool:
     """Whether the Lease shows that the node was alive recently."""
     last = parse_time(lease.get("spec", {}).get("renewTime") or "1970-01-01T00:00:00Z")
     return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
@@ -329,7 +335,7 @@ def renewed(lease: Object) -> bool:
 def record_address(server: RouteContext, name: str, address: str) -> None:
     """Note a node's current address in its Lease, which frees the previous one for other hosts."""
     lease = ("coordination.k8s.io", "v1", "leases", "kube-node-lease", name)
-    patch = {"metadata": {"annotations": {ADDRESS: address}}}
+    patch = {"metadata": {"annotations": {ADDRESS_ANNOTATION: address}}}
     with suppress(NotFound):
         server.local.request("patch", *lease, body=patch, content_type="application/merge-patch+json")
 
@@ -342,7 +348,7 @@ def internal_addresses(node: Object) -> list[str]:
     return [each["address"] for each in node.get("status", {}).get("addresses", []) if each.get("type") == "InternalIP"]
 
 
-def masters(server: RouteContext) -> list[str]:
+def master_addresses(server: RouteContext) -> list[str]:
     """The API address of each master."""
     return membership.api_addresses(server.store.members()[1]) or [f"{server.address}:{server.port}"]
 

@@ -12,18 +12,18 @@ from knarr.kits.objects import Object
 READERS = {"system:masters", "system:nodes"}
 
 
-def listed(server: RouteContext, request: Request) -> Response:
+def list_masters(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/masters: the name and API address of each."""
     if READERS.isdisjoint(request.user.groups):
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot list the masters")
-    found = _with_nodes(server) if is_on_etcd(server) else {}  # etcd lists only the masters that run
+    found = _masters_with_nodes(server) if is_on_etcd(server) else {}  # etcd lists only the masters that run
     for member in server.store.members()[1]:
         for address in api_addresses([member]):
             found[member["name"]] = address
     return answer(request, {"masters": [{"name": name, "address": found[name]} for name in sorted(found)]})
 
 
-def _with_nodes(server: RouteContext) -> dict[str, str]:
+def _masters_with_nodes(server: RouteContext) -> dict[str, str]:
     """The addresses of the masters' Nodes, by name. A removed host has no Node."""
     query = {"labelSelector": CONTROL_PLANE, "resourceVersion": "0"}
     nodes: list[Object] = server.local.request("list", "", "v1", "nodes", query=query)["items"]
@@ -34,4 +34,4 @@ def _with_nodes(server: RouteContext) -> dict[str, str]:
     }
 
 
-ROUTES = [Route("GET", "/knarr/v1/masters", listed, authorizes=True)]
+ROUTES = [Route("GET", "/knarr/v1/masters", list_masters, authorizes=True)]

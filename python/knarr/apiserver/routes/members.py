@@ -13,7 +13,7 @@ from pathlib import Path
 from knarr.apiserver import hosts, membership
 from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, Route, answer
-from knarr.apiserver.routes.join import is_own
+from knarr.apiserver.routes.join import is_this_member
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import write_atomic
@@ -22,16 +22,16 @@ MEMBERS, SNAPSHOTS = "/knarr/v1/members", "/knarr/v1/snapshots"
 ELECTION_SECONDS_MAX = 20.0
 
 
-def listed(server: RouteContext, request: Request) -> Response:
+def list_members(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/members"""
     cluster, members = server.store.members()
     stats = server.store.stats()
-    figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": sum(size_of(stats))}
+    figures = {"log_bytes": stats.get("log_bytes", 0), "live_bytes": sum(live_sizes(stats))}
     found = {"cluster": cluster, "members": members, "standing": server.store.standing(), "etcd": server.store.etcd()}
     return answer(request, found | figures | {"group": server.group, "quota": server.quota.describe()})
 
 
-def hear_of_group(server: RouteContext, request: Request) -> Response:
+def announce_group(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/group: a master of a later group tells this one to stop."""
     if "system:masters" not in request.user.groups or server.hear_of_group is None:
         raise StatusError.forbidden("", "", "", "only a master can announce its group")
@@ -39,16 +39,16 @@ def hear_of_group(server: RouteContext, request: Request) -> Response:
     return answer(request, {})
 
 
-def size_of(stats: Object) -> list[int]:
+def live_sizes(stats: Object) -> list[int]:
     return [each["live_bytes"] for each in stats.values() if isinstance(each, dict)]
 
 
 def check_removal(server: RouteContext, request: Request) -> Response:
     """GET /knarr/v1/members/{name}/removal: fails if the member cannot be removed now."""
-    return answer(request, removable(server, request.params["name"]))
+    return answer(request, require_removable(server, request.params["name"]))
 
 
-def removable(server: RouteContext, name: str) -> Object:
+def require_removable(server: RouteContext, name: str) -> Object:
     """The member with this name. Raises StatusError."""
     found = next((each for each in server.store.members()[1] if each["name"] == name), None)
     if found is None:
@@ -60,10 +60,10 @@ def removable(server: RouteContext, name: str) -> Object:
 def remove(server: RouteContext, request: Request) -> Response:
     """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
     name = request.params["name"]
-    found = removable(server, name)
+    found = require_removable(server, name)
     revokes = "leaving" not in request.query and not is_on_etcd(server)
     has_others = any(each["voter"] and each["name"] != name for each in server.store.members()[1])
-    if revokes and has_others and is_own(server, found):  # afterwards this server cannot write
+    if revokes and has_others and is_this_member(server, found):  # afterwards this server cannot write
         hosts.revoke(server.local, name, is_master=True)
     try:
         server.store.remove_member(found["id"])
@@ -71,7 +71,7 @@ def remove(server: RouteContext, request: Request) -> Response:
         raise StatusError.bad_request(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(str(cause)) from None
-    if revokes and not is_own(server, found):
+    if revokes and not is_this_member(server, found):
         revoke(server, name)
     return answer(request, found)
 
@@ -89,7 +89,7 @@ def revoke(server: RouteContext, name: str) -> None:
         time.sleep(0.1)
 
 
-def save(server: RouteContext, request: Request) -> Response:
+def save_snapshot(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/snapshots: starts writing one. When it is complete, its file has the name in the response; if it
     fails, there is a file with that name and `.failed`."""
     if server.store_dir is None:
@@ -110,9 +110,9 @@ def save(server: RouteContext, request: Request) -> Response:
 
 
 ROUTES = [
-    Route("GET", MEMBERS, listed),
+    Route("GET", MEMBERS, list_members),
     Route("DELETE", f"{MEMBERS}/{{name}}", remove),
     Route("GET", f"{MEMBERS}/{{name}}/removal", check_removal),
-    Route("POST", "/knarr/v1/group", hear_of_group),
-    Route("POST", SNAPSHOTS, save),
+    Route("POST", "/knarr/v1/group", announce_group),
+    Route("POST", SNAPSHOTS, save_snapshot),
 ]

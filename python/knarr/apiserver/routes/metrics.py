@@ -12,7 +12,7 @@ from typing import Any, Final
 from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import Request, Response, Route, answer, answer_list, wants_table
 from knarr.apiserver.running_pods import RunningPod, get_running, list_running
-from knarr.apiserver.usage import Figures, Use, Window, hollow, is_hollow
+from knarr.apiserver.usage import NodeUsage, ResourceUsage, Window, hollow_usage, is_hollow
 from knarr.codec import Quantity, json_loads
 from knarr.errors import StatusError
 from knarr.kits import clock
@@ -22,74 +22,74 @@ from knarr.kits.text.timestamps import format_time
 GROUP: Final = "metrics.k8s.io"
 VERSION: Final = f"{GROUP}/v1beta1"
 _BASE: Final = f"/apis/{VERSION}"
-_SELECT: Final = ("labelSelector", "fieldSelector")
+_SELECTOR_PARAMETERS: Final = ("labelSelector", "fieldSelector")
 _RESOURCES: Final = ("cpu", "memory")
 _NODES_READ_SINGLY_MAX: Final = 1000
 
 
-def nodes(server: RouteContext, request: Request) -> Response:
+def list_nodes(server: RouteContext, request: Request) -> Response:
     """GET .../nodes"""
     listed = server.local.request("list", "", "v1", "nodes", query=_selection(request))["items"]
-    return _list(request, "NodeMetricsList", _nodes(server, listed))
+    return _list_response(request, "NodeMetricsList", _node_metrics(server, listed))
 
 
-def node(server: RouteContext, request: Request) -> Response:
+def get_node(server: RouteContext, request: Request) -> Response:
     """GET .../nodes/{name}"""
     name = request.params["name"]
-    found = next(_nodes(server, [server.local.request("get", "", "v1", "nodes", name=name)]), None)
-    return _one(request, "NodeMetrics", "nodes", name, found)
+    found = next(_node_metrics(server, [server.local.request("get", "", "v1", "nodes", name=name)]), None)
+    return _object_response(request, "NodeMetrics", "nodes", name, found)
 
 
-def pods(server: RouteContext, request: Request) -> Response:
+def list_pods(server: RouteContext, request: Request) -> Response:
     """GET .../pods, for all namespaces or one"""
     namespace = request.params.get("namespace", "")
     listed = list(list_running(server.local, namespace, _selection(request)))
-    return _list(request, "PodMetricsList", _pods(server, listed))
+    return _list_response(request, "PodMetricsList", _pod_metrics(server, listed))
 
 
-def pod(server: RouteContext, request: Request) -> Response:
+def get_pod(server: RouteContext, request: Request) -> Response:
     """GET .../namespaces/{namespace}/pods/{name}"""
     namespace, name = request.params["namespace"], request.params["name"]
-    found = next(_pods(server, get_running(server.local, namespace, name)), None)
-    return _one(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
+    found = next(_pod_metrics(server, get_running(server.local, namespace, name)), None)
+    return _object_response(request, "PodMetrics", "pods", f"{namespace}/{name}", found)
 
 
 def _selection(request: Request) -> dict[str, str]:
-    return {key: request.query[key] for key in _SELECT if request.query.get(key)}
+    return {key: request.query[key] for key in _SELECTOR_PARAMETERS if request.query.get(key)}
 
 
-def _nodes(server: RouteContext, listed: list[Object]) -> Iterator[Object]:
+def _node_metrics(server: RouteContext, listed: list[Object]) -> Iterator[Object]:
     used = server.usage.of(each for each in listed if not is_hollow(each))
-    spent: dict[str, list[Use]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
+    spent: dict[str, list[ResourceUsage]] = {each["metadata"]["name"]: [] for each in listed if is_hollow(each)}
     if spent:
         query = {} if len(spent) > 1 else {"fieldSelector": f"spec.nodeName={next(iter(spent))}"}
         for running in list_running(server.local, "", query):
             if running.node in spent:
-                spent[running.node] += [hollow(running.annotations)] * len(running.containers)
+                spent[running.node] += [hollow_usage(running.annotations)] * len(running.containers)
     for each in listed:
         name = each["metadata"]["name"]
         if name in spent:
-            total = Use(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
-            yield _shown(each["metadata"]) | {"usage": _usage(total)}
+            total = ResourceUsage(sum(use.cpu for use in spent[name]), sum(use.memory for use in spent[name]))
+            yield _common_fields(each["metadata"]) | {"usage": _usage(total)}
         elif name in used and (use := used[name].node) is not None:
-            yield _shown(each["metadata"], used[name].window()) | {"usage": _usage(use)}
+            yield _common_fields(each["metadata"], used[name].window()) | {"usage": _usage(use)}
 
 
-def _pods(server: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
-    where = {each["metadata"]["name"]: each for each in _named(server, {each.node for each in listed})}
+def _pod_metrics(server: RouteContext, listed: list[RunningPod]) -> Iterator[Object]:
+    where = {each["metadata"]["name"]: each for each in _nodes_by_name(server, {each.node for each in listed})}
     used = server.usage.of(each for each in where.values() if not is_hollow(each))
     for each in listed:
         on = where.get(each.node)
         if on is None or not each.containers:
             continue
         if is_hollow(on):
-            containers = [{"name": name, "usage": _usage(hollow(each.annotations))} for name in each.containers]
-            yield _shown(_metadata(each)) | {"containers": containers}
-        elif (figures := used.get(on["metadata"]["name"])) and (found := _measured(each, figures)):
+            containers = [{"name": name, "usage": _usage(hollow_usage(each.annotations))} for name in each.containers]
+            yield _common_fields(_metadata(each)) | {"containers": containers}
+        elif (figures := used.get(on["metadata"]["name"])) and (found := _real_pod_metrics(each, figures)):
             yield found
 
 
-def _named(server: RouteContext, names: set[str]) -> list[Object]:
+def _nodes_by_name(server: RouteContext, names: set[str]) -> list[Object]:
     """The Nodes with these names. They are usually few, so they are read one by one."""
     few = len(names) <= _NODES_READ_SINGLY_MAX
     queries = [{"fieldSelector": f"metadata.name={name}"} for name in names] if few else [{}]
@@ -97,24 +97,24 @@ def _named(server: RouteContext, names: set[str]) -> list[Object]:
     return [each for page in pages for each in page["items"] if each["metadata"]["name"] in names]
 
 
-def _measured(pod: RunningPod, figures: Figures) -> Object | None:
+def _real_pod_metrics(pod: RunningPod, figures: NodeUsage) -> Object | None:
     """The metrics of a pod's running containers; None if one of them has none yet."""
     keys = [(pod.namespace, pod.name, name) for name in pod.containers]
     if any(key not in figures.used for key in keys):
         return None
     containers = [{"name": key[2], "usage": _usage(figures.used[key])} for key in keys]
-    return _shown(_metadata(pod), figures.window(keys)) | {"containers": containers}
+    return _common_fields(_metadata(pod), figures.window(keys)) | {"containers": containers}
 
 
 def _metadata(pod: RunningPod) -> Object:
     return {"name": pod.name, "namespace": pod.namespace, "labels": json_loads(pod.labels)}
 
 
-def _usage(use: Use) -> Object:
+def _usage(use: ResourceUsage) -> Object:
     return {"cpu": str(Quantity(f"{use.cpu}n")), "memory": str(Quantity.from_bytes(use.memory))}
 
 
-def _shown(known: Object, window: Window | None = None) -> Object:
+def _common_fields(known: Object, window: Window | None = None) -> Object:
     """The metadata, timestamp and window. A hollow node's metrics have no window, and the current time."""
     now = clock.now()
     end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
@@ -126,7 +126,7 @@ def _shown(known: Object, window: Window | None = None) -> Object:
     return {"metadata": metadata, "timestamp": measured, "window": f"{seconds:.3f}".rstrip("0").rstrip(".") + "s"}
 
 
-def _one(request: Request, kind: str, plural: str, name: str, found: Object | None) -> Response:
+def _object_response(request: Request, kind: str, plural: str, name: str, found: Object | None) -> Response:
     if found is None:
         raise StatusError.not_found(GROUP, plural, name)
     if wants_table(request):
@@ -134,7 +134,7 @@ def _one(request: Request, kind: str, plural: str, name: str, found: Object | No
     return answer(request, {"kind": kind, "apiVersion": VERSION} | found, protobuf=False)
 
 
-def _list(request: Request, kind: str, items: Iterable[Object]) -> Response:
+def _list_response(request: Request, kind: str, items: Iterable[Object]) -> Response:
     if wants_table(request):
         return _table(request, items)
     return answer_list(request, {"kind": kind, "apiVersion": VERSION, "metadata": {}}, "items", items)
@@ -160,9 +160,9 @@ def _row(item: Object) -> Object:
 
 
 ROUTES = [
-    Route("GET", f"{_BASE}/nodes", nodes),
-    Route("GET", f"{_BASE}/nodes/{{name}}", node),
-    Route("GET", f"{_BASE}/pods", pods),
-    Route("GET", f"{_BASE}/namespaces/{{namespace}}/pods", pods),
-    Route("GET", f"{_BASE}/namespaces/{{namespace}}/pods/{{name}}", pod),
+    Route("GET", f"{_BASE}/nodes", list_nodes),
+    Route("GET", f"{_BASE}/nodes/{{name}}", get_node),
+    Route("GET", f"{_BASE}/pods", list_pods),
+    Route("GET", f"{_BASE}/namespaces/{{namespace}}/pods", list_pods),
+    Route("GET", f"{_BASE}/namespaces/{{namespace}}/pods/{{name}}", get_pod),
 ]

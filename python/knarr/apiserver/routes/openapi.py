@@ -29,13 +29,13 @@ if TYPE_CHECKING:
 # One year: content that is identified by its hash never changes.
 IMMUTABLE_SECONDS = 365 * 24 * 3600
 
-_made: dict[int, tuple[object, openapi.Documents]] = {}
+_cache: dict[int, tuple[object, openapi.Documents]] = {}
 # Building the documents takes much memory, so concurrent requests wait.
-_making = threading.Lock()
+_build_lock = threading.Lock()
 
 
 def documents(server: RouteContext) -> openapi.Documents:
-    known = _made.get(id(server))
+    known = _cache.get(id(server))
     remote = server.aggregator.snapshot.openapi
     state = server.generation, remote
     if known is None or known[0] != state:
@@ -43,7 +43,7 @@ def documents(server: RouteContext) -> openapi.Documents:
         kinds = [kind for kind in server.kinds if (kind["group"], kind["version"]) not in remote]
         schemas = functools.partial(schema_of, server.local)
         known = state, openapi.Documents(kinds, schema_of=schemas, before=before, remote=remote)
-        _made[id(server)] = known
+        _cache[id(server)] = known
     return known[1]
 
 
@@ -54,9 +54,9 @@ def _answer(request: Request, body: bytes, content_type: str, headers: dict[str,
     return Response(200, body, content_type, headers)
 
 
-def _alone(handler: Handler) -> Handler:
+def _with_build_lock(handler: Handler) -> Handler:
     def handle(server: RouteContext, request: Request) -> Response:
-        with _making:
+        with _build_lock:
             return handler(server, request)
 
     return handle
@@ -92,17 +92,17 @@ def _group_version(server: RouteContext, request: Request, path: str) -> Respons
     return _answer(request, body, "application/json", {"cache-control": "no-cache, private"})
 
 
-def core(server: RouteContext, request: Request) -> Response:
+def get_core_version(server: RouteContext, request: Request) -> Response:
     return _group_version(server, request, f"api/{request.params['version']}")
 
 
-def named(server: RouteContext, request: Request) -> Response:
+def get_group_version(server: RouteContext, request: Request) -> Response:
     return _group_version(server, request, f"apis/{request.params['group']}/{request.params['version']}")
 
 
 ROUTES = [
-    Route("GET", "/openapi/v2", _alone(v2)),
-    Route("GET", "/openapi/v3", _alone(index)),
-    Route("GET", "/openapi/v3/api/{version}", _alone(core)),
-    Route("GET", "/openapi/v3/apis/{group}/{version}", _alone(named)),
+    Route("GET", "/openapi/v2", _with_build_lock(v2)),
+    Route("GET", "/openapi/v3", _with_build_lock(index)),
+    Route("GET", "/openapi/v3/api/{version}", _with_build_lock(get_core_version)),
+    Route("GET", "/openapi/v3/apis/{group}/{version}", _with_build_lock(get_group_version)),
 ]

@@ -7,7 +7,7 @@ from importlib import import_module
 import click
 
 from knarr.cli import options
-from knarr.cli.role import as_role
+from knarr.cli.role import run_role
 from knarr.cluster.config import load
 from knarr.cluster.supervision import log_level, notify
 
@@ -26,4 +26,4 @@ def command(data_dir: str | None) -> None:
         log_level.follow(config)
         agent.for_cluster(config)
 
-    as_role("agent", start)
+    run_role("agent", start)

@@ -21,9 +21,9 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def status(data_dir: str | None, output: str | None) -> None:
     """Show when each certificate expires."""
-    from knarr.cluster.pki.renewal import listed
+    from knarr.cluster.pki.renewal import list_certificates
 
-    found = listed(load(data_dir))
+    found = list_certificates(load(data_dir))
     if output == "json":
         rows = [{"name": each.name, "expires": format_time(each.expires)} for each in found]
         click.echo(json.dumps(rows, indent=1))

@@ -14,14 +14,14 @@ from knarr.cluster.refusal import Refusal
 
 @click.command()
 @options.data_dir
-@options.cluster
+@options.host_settings
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     """Check this host and its settings, and show how to fix each problem.
 
     It changes nothing. The exit code is 1 if there is an error, and 0 if there are only warnings.
     """
-    results = checks.run(startup.preview(options.requested(data_dir, given), options.warn))
+    results = checks.run(startup.preview(options.merge_settings(data_dir, given), options.warn))
     failed = list(dict.fromkeys(name for name, result in results if result.status == "error"))
     if output == "json":
         rows = [

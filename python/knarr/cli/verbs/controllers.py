@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cli.role import as_role
+from knarr.cli.role import run_role
 from knarr.cluster.config import load
 from knarr.cluster.supervision import log_level, notify
 
@@ -32,4 +32,4 @@ def command(data_dir: str | None, kubeconfig: str | None, root_ca: str | None) -
             log_level.follow(config)
             controllers.for_cluster(config)
 
-    as_role("controllers", start)
+    run_role("controllers", start)

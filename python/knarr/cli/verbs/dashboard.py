@@ -24,10 +24,10 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
     import asyncio
     import gc
 
-    from knarr.cli.role import COLLECT_AFTER
+    from knarr.cli.role import GC_THRESHOLDS
     from knarr.client.kubeconfig import ConfigError
 
-    gc.set_threshold(*COLLECT_AFTER)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         asyncio.run(_serve(_connection(kubeconfig, context_name or ""), port))
     except ConfigError as error:

@@ -7,7 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
-from knarr.cluster.config import load, remembered, resolved
+from knarr.cluster.config import load, resolve_data_dir, saved_settings
 
 
 @click.command()
@@ -19,8 +19,8 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
 
     With --purge, lists what is affected, and asks on a terminal.
     """
-    directory = resolved(data_dir)
-    if not remembered(directory) and lifecycle.down_lost(directory, lifecycle.say_on_stderr):
+    directory = resolve_data_dir(data_dir)
+    if not saved_settings(directory) and lifecycle.remove_orphaned_cluster(directory, lifecycle.say_on_stderr):
         return
     if purge:
         from knarr.cluster.hosts import deletion

@@ -11,12 +11,12 @@ from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.hosts import tokens
 
-SECONDS = 24 * 3600
+TOKEN_TTL_SECONDS = 24 * 3600
 
 
 @click.command()
 @options.data_dir
-@options.cluster
+@options.host_settings
 @click.option("--detach", is_flag=True, expose_value=False, help="Run in the background, as `init` always does.")
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def command(data_dir: str | None, output: str | None, **given: Any) -> None:
@@ -26,10 +26,10 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
     """
     config = options.start_config(data_dir, given)
     lifecycle.up_detached(config, lifecycle.say_on_stderr)
-    node, master = (tokens.create(config, each, SECONDS) for each in (False, True))
+    node, master = (tokens.create(config, each, TOKEN_TTL_SECONDS) for each in (False, True))
     if output == "json":
         found = {
-            "server": tokens.server(config),
+            "server": tokens.join_url(config),
             "ca_hash": tokens.ca_hash(config),
             "node_token": node.text,
             "master_token": master.text,

@@ -13,8 +13,8 @@ from knarr.cluster.settings.setting import flag_of
 
 @click.command()
 @options.data_dir
-@options.joining
-@options.cluster
+@options.join_settings
+@options.host_settings
 @click.option("--detach", is_flag=True, expose_value=False, help="Run in the background, as `join` always does.")
 def command(data_dir: str | None, **given: Any) -> None:
     """Add this host to a cluster, as a node or a master.
@@ -26,7 +26,7 @@ def command(data_dir: str | None, **given: Any) -> None:
     """
     from knarr.cluster.hosts.join import join
 
-    request = options.requested(data_dir, given)
+    request = options.merge_settings(data_dir, given)
     values = request.values
     for name in ("server", "token", "ca_hash"):
         if name not in values:

@@ -12,10 +12,10 @@ from knarr.cluster.config import load
 from knarr.cluster.pki.rotation_state import CA, KEYS, RENEWED, RETIRED
 from knarr.cluster.settings.node_settings import duration_seconds
 
-RETIRE = "run `knarr keys retire` when users and programs outside the cluster have new kubeconfigs and tokens"
+RETIRE_HINT = "run `knarr keys retire` when users and programs outside the cluster have new kubeconfigs and tokens"
 
 
-def seconds(_context: click.Context, _parameter: click.Parameter, text: str) -> float:
+def parse_duration(_context: click.Context, _parameter: click.Parameter, text: str) -> float:
     found = duration_seconds(text)
     if found is None:
         raise click.BadParameter(f"{text!r} is not a duration such as 90s or 5m")
@@ -27,7 +27,7 @@ timeout = click.option(
     default="5m",
     show_default=True,
     metavar="DURATION",
-    callback=seconds,
+    callback=parse_duration,
     help="Give up when a stage makes no progress for this long.",
 )
 skip = click.option(
@@ -71,11 +71,11 @@ def status(data_dir: str | None, output: str | None) -> None:
 @skip
 def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: float, skip: tuple[str, ...]) -> None:
     """Put new keys into use, by default both, or continue an interrupted rotation. The old ones stay valid."""
-    from knarr.cluster.rotation import Driver
+    from knarr.cluster.rotation import RotationDriver
 
-    state = Driver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).rotate(keys, pause)
+    state = RotationDriver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).rotate(keys, pause)
     if state.stage != RETIRED:
-        click.echo(RETIRE if state.stage == RENEWED else "run `knarr keys rotate` to continue")
+        click.echo(RETIRE_HINT if state.stage == RENEWED else "run `knarr keys rotate` to continue")
 
 
 @command.command()
@@ -85,15 +85,15 @@ def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: fl
     default="2m",
     show_default=True,
     metavar="DURATION",
-    callback=seconds,
+    callback=parse_duration,
     help="How long pods must have had their new tokens.",
 )
 @timeout
 @skip
 def retire(data_dir: str | None, grace: float, timeout: float, skip: tuple[str, ...]) -> None:
     """Stop accepting the old keys, and all that they have signed."""
-    from knarr.cluster.rotation import Driver
+    from knarr.cluster.rotation import RotationDriver
 
-    state = Driver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).retire(grace)
+    state = RotationDriver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).retire(grace)
     restart = ", and restart pods that have read the old CA" if CA in state.keys else ""
     click.echo(f"save a new snapshot{restart}")

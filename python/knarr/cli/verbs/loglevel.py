@@ -8,7 +8,7 @@ from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import log_level
-from knarr.cluster.supervision.processes import called, supervisor_of
+from knarr.cluster.supervision.processes import find_by_command_line, supervisor_of
 from knarr.kits.log_format import LEVELS
 
 
@@ -18,7 +18,9 @@ from knarr.kits.log_format import LEVELS
 def command(data_dir: str | None, level: str | None) -> None:
     """Show the log level of this host's processes, or change it until the next start."""
     config = load(data_dir)
-    if supervisor_of(config) is None and not any(called(role, config.data_dir) for role in config.processes):
+    if supervisor_of(config) is None and not any(
+        find_by_command_line(role, config.data_dir) for role in config.processes
+    ):
         raise Refusal("nothing is running here", "start it with `knarr up --log-level LEVEL`")
     if level is not None:
         log_level.override(config, level)

@@ -24,7 +24,7 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def list_(data_dir: str | None, output: str | None) -> None:
     """List the masters."""
-    found = admin_client.group(load(data_dir))
+    found = admin_client.get_members(load(data_dir))
     members = found["members"]
     if output == "json":
         click.echo(json.dumps(members, indent=1))
@@ -33,7 +33,7 @@ def list_(data_dir: str | None, output: str | None) -> None:
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         lag = "-" if each["lag"] is None else each["lag"]
-        heard = "yes" if each["heard"] else "no" if membership.would_hear(found["standing"], each) else "-"
+        heard = "yes" if each["heard"] else "no" if membership.expects_heartbeats(found["standing"], each) else "-"
         click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
 
 
@@ -60,5 +60,5 @@ def remove(data_dir: str | None, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Its Node stays; `knarr host remove` deletes both."""
     config = load(data_dir)
     membership.remove(config, name)
-    click.echo(membership.advice_after_master(config, name), err=True)
+    click.echo(membership.key_rotation_advice(config, name), err=True)
     click.echo(f"member {name} removed")

@@ -18,7 +18,7 @@ def command() -> None:
 @options.data_dir
 def list_(data_dir: str | None) -> None:
     """List the ranges, how many nodes use each, and how many can."""
-    uses = pod_ranges.listed(load(data_dir))
+    uses = pod_ranges.list_ranges(load(data_dir))
     click.echo(f"{'RANGE':<21}{'NODES':<8}CAPACITY")
     for each in uses:
         click.echo(f"{each.network!s:<21}{each.nodes:<8}{each.capacity}")

@@ -6,7 +6,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
-from knarr.cluster.config import resolved
+from knarr.cluster.config import resolve_data_dir
 from knarr.cluster.hosts import deletion
 
 
@@ -23,4 +23,4 @@ def command(data_dir: str | None, yes: bool) -> None:
     def confirm(question: str) -> None:
         click.confirm(question, abort=True, err=True)
 
-    deletion.purge(resolved(data_dir), lifecycle.say_on_stderr, None if yes else confirm)
+    deletion.purge(resolve_data_dir(data_dir), lifecycle.say_on_stderr, None if yes else confirm)

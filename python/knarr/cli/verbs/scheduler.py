@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import click
 
-from knarr.cli.role import as_role
+from knarr.cli.role import run_role
 
 
 @click.command()
@@ -30,4 +30,4 @@ def command(kubeconfig: str | None, scheduler_config: str | None, lease: str) ->
 
         scheduler.run(kubeconfig, scheduler_config, lease)
 
-    as_role("scheduler", start)
+    run_role("scheduler", start)

@@ -25,8 +25,8 @@ def status(data_dir: str | None, output: str | None) -> None:
     change, or has a problem with its key file."""
     config = load(data_dir)
     found = encryption.status(config)
-    click.echo(json.dumps(found, indent=1) if output == "json" else text(found))
-    if (obstacle := encryption.obstacle(config, found)) is not None:
+    click.echo(json.dumps(found, indent=1) if output == "json" else format_status(found))
+    if (obstacle := encryption.blocking_problem(config, found)) is not None:
         raise obstacle
 
 
@@ -35,17 +35,17 @@ def status(data_dir: str | None, output: str | None) -> None:
 def enable(data_dir: str | None) -> None:
     """Encrypt all Secrets of a cluster from an earlier release, and remove their plain values from the masters' stores.
     It is safe to repeat."""
-    click.echo(text(encryption.enable(load(data_dir), lifecycle.say_on_stderr)))
+    click.echo(format_status(encryption.enable(load(data_dir), lifecycle.say_on_stderr)))
 
 
 @command.command()
 @options.data_dir
 def rotate(data_dir: str | None) -> None:
     """Encrypt all Secrets with a new key. If an earlier change is not finished, wait for that one instead."""
-    click.echo(text(encryption.rotate(load(data_dir), lifecycle.say_on_stderr)))
+    click.echo(format_status(encryption.rotate(load(data_dir), lifecycle.say_on_stderr)))
 
 
-def text(found: dict[str, Any]) -> str:
+def format_status(found: dict[str, Any]) -> str:
     counts = found["secrets"]
     if not found["enabled"]:
         return f"encryption  off; run `knarr secrets enable`\nsecrets     {counts['plain']} plain"

@@ -7,12 +7,12 @@ from typing import Any
 import click
 
 from knarr.cli import options
-from knarr.cli.role import as_role
+from knarr.cli.role import run_role
 
 
 @click.command()
 @options.data_dir
-@options.cluster
+@options.host_settings
 def command(data_dir: str | None, **given: Any) -> None:
     """Run the API server in the foreground.
 
@@ -25,4 +25,4 @@ def command(data_dir: str | None, **given: Any) -> None:
 
         server.run(config)
 
-    as_role("server", start)
+    run_role("server", start)

@@ -12,8 +12,8 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.backup import backup_locations, backups, snapshots
-from knarr.cluster.backup.snapshot_file import identities_in
-from knarr.cluster.config import is_given, load, remembered
+from knarr.cluster.backup.snapshot_file import read_identities
+from knarr.cluster.config import is_given, load, saved_settings
 from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
@@ -34,8 +34,8 @@ def s3_options(function: options.Function) -> options.Function:
 
 def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
     """The flags, else the configuration file, else the saved settings. The host needs no cluster."""
-    request = options.requested(data_dir, given)
-    return {**remembered(request.data_dir), **request.values, "data_dir": request.data_dir}
+    request = options.merge_settings(data_dir, given)
+    return {**saved_settings(request.data_dir), **request.values, "data_dir": request.data_dir}
 
 
 def s3_settings(location: str, data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -79,12 +79,12 @@ def save(data_dir: str | None, file: str | None, **given: Any) -> None:
 @options.data_dir
 @click.argument("file", type=FILE_OR_URL)
 @identity_option
-@options.cluster
+@options.host_settings
 def restore(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Make this host the first master of the saved cluster. Start it with `knarr up`, then join other hosts."""
-    request = options.requested(data_dir, given)
-    identities = identities_in(identity)
-    s3 = {**remembered(request.data_dir), **request.values}
+    request = options.merge_settings(data_dir, given)
+    identities = read_identities(identity)
+    s3 = {**saved_settings(request.data_dir), **request.values}
     with request.locating_errors(), backup_locations.local_file(file, s3) as local:
         restore_snapshot(request.data_dir, local, request.values, lifecycle.say_on_stderr, identities)
 
@@ -97,7 +97,7 @@ def restore(data_dir: str | None, file: str, identity: Path | None, **given: Any
 def status(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Show what a file contains."""
     with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
-        click.echo(json.dumps(snapshots.status(local, identities_in(identity)), indent=1))
+        click.echo(json.dumps(snapshots.status(local, read_identities(identity)), indent=1))
 
 
 @command.command()
@@ -108,7 +108,7 @@ def status(data_dir: str | None, file: str, identity: Path | None, **given: Any)
 def verify(data_dir: str | None, file: str, identity: Path | None, **given: Any) -> None:
     """Check that a file can be restored. Its data is loaded in a temporary directory."""
     with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
-        about = snapshots.verify(local, identities_in(identity))
+        about = snapshots.verify(local, read_identities(identity))
     click.echo(f"{file} is good: saved by {about['by']} at {about['taken']}")
 
 
@@ -121,7 +121,7 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
     values = host_settings(data_dir, given) if not location or is_url(location) else {}
     place = location or values.get("snapshot_dir") or str(Paths(Path(values["data_dir"])).backups)
     is_unused = location is None and not is_url(place) and not Path(place).exists()  # the first backup creates it
-    found = [] if is_unused else backup_locations.listing(place, values)
+    found = [] if is_unused else backup_locations.list_backups(place, values)
     if not found:
         lifecycle.say_on_stderr(f"no backups in {place}")
     for each in found:

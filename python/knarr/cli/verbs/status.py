@@ -10,7 +10,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import encryption
 from knarr.cluster.config import load
-from knarr.cluster.hosts.membership import would_hear
+from knarr.cluster.hosts.membership import expects_heartbeats
 from knarr.cluster.pki.rotation_state import RETIRED
 from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, host_status, login_status, security_status
@@ -23,13 +23,13 @@ def command(data_dir: str | None, output: str | None) -> None:
     """Show processes, memory, addresses, masters and health. If something is down or failing, the exit code is 1, and a
     hint says what to do."""
     found = host_status.status(load(data_dir))
-    click.echo(json.dumps(found, indent=1) if output == "json" else text(found))
+    click.echo(json.dumps(found, indent=1) if output == "json" else format_status(found))
     problem = host_status.problem(found)
     if problem is not None:
         raise problem
 
 
-def text(found: dict[str, Any]) -> str:
+def format_status(found: dict[str, Any]) -> str:
     node = found["node"]
     lines = [f"{'ROLE':<12} {'PID':>8} {'MEMORY':>9} {'RESTARTS':>8}"]
     for name, role in found["roles"].items():
@@ -39,9 +39,9 @@ def text(found: dict[str, Any]) -> str:
         "",
         f"server      {found['server']} ({'ready' if found['ready'] else 'not ready'})",
         *([f"why         {found['why']}"] if "why" in found else []),
-        *masters(found),
+        *master_lines(found),
         *(f"down        master {each['name']} at {each['address']}" for each in found["masters"] if each["problem"]),
-        *store(found),
+        *etcd_lines(found),
         *store_quota.lines(found["cluster"]),
         *audit_status.lines(found["audit"]),
         *security_status.lines(found["security"]),
@@ -50,10 +50,10 @@ def text(found: dict[str, Any]) -> str:
         *backup_status.lines(found["backups"]),
         f"node        {node['name']} at {node['address']} ({'Ready' if node['ready'] else 'NotReady'})",
         *([f"failing     {node['failingTasks']}"] if "failingTasks" in node else []),
-        *pod_ranges(found),
+        *pod_range_lines(found),
         *([f"kubeconfig  {found['kubeconfig']}"] if found["kubeconfig"] else []),
-        *(f"certificate {name} expires {ends[:10]}" for ends, name in next_to_end(found)),
-        *key_rotation(found.get("keyRotation", RETIRED)),
+        *(f"certificate {name} expires {ends[:10]}" for ends, name in first_expiry(found)),
+        *rotation_lines(found.get("keyRotation", RETIRED)),
         *version_lines(found),
         f"data        {found['dataDir']}",
     ]
@@ -69,17 +69,17 @@ def version_lines(found: dict[str, Any]) -> list[str]:
     return lines
 
 
-def key_rotation(stage: str) -> list[str]:
+def rotation_lines(stage: str) -> list[str]:
     """A reminder while the old keys are still valid."""
     return [] if stage == RETIRED else [f"keys        rotation at the stage {stage}: see `knarr keys status`"]
 
 
-def next_to_end(found: dict[str, Any]) -> list[tuple[str, str]]:
+def first_expiry(found: dict[str, Any]) -> list[tuple[str, str]]:
     """The expiry date and name of the certificate that expires first; empty if there is none."""
     return sorted((ends, name) for name, ends in found["certificates"].items())[:1]
 
 
-def pod_ranges(found: dict[str, Any]) -> list[str]:
+def pod_range_lines(found: dict[str, Any]) -> list[str]:
     """A warning if few ranges are left for new nodes."""
     if not (shortage := found.get("podRangeShortage")):
         return []
@@ -87,7 +87,7 @@ def pod_ranges(found: dict[str, Any]) -> list[str]:
     return [f"warning     {use}; make room for more nodes with `knarr ranges add CIDR`"]
 
 
-def store(found: dict[str, Any]) -> list[str]:
+def etcd_lines(found: dict[str, Any]) -> list[str]:
     """The members of an external store."""
     lines: list[str] = []
     for each in found["store"]["members"]:
@@ -98,7 +98,7 @@ def store(found: dict[str, Any]) -> list[str]:
     return lines
 
 
-def masters(found: dict[str, Any]) -> list[str]:
+def master_lines(found: dict[str, Any]) -> list[str]:
     """The group of masters, if there are several."""
     members, cluster = found["members"], found["cluster"]
     if len(members) < 2:
@@ -108,6 +108,6 @@ def masters(found: dict[str, Any]) -> list[str]:
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         behind = f", {each['lag']} entries behind" if each["lag"] else ""
-        silent = "" if each["heard"] or not would_hear(standing, each) else ", not responding"
+        silent = "" if each["heard"] or not expects_heartbeats(standing, each) else ", not responding"
         lines.append(f"            {each['name']} at {each['address']} ({role}{behind}{silent})")
     return lines

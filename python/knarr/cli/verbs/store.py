@@ -18,7 +18,7 @@ def command() -> None:
 @command.command()
 @click.option("--from", "source", metavar="DIR|etcd://HOST:PORT", required=True, help="Where the data is.")
 @click.option("--to", "target", metavar="DIR|etcd://HOST:PORT", required=True, help="Where it should be.")
-@options.store_files
+@options.etcd_settings
 def copy(source: str, target: str, **given: Any) -> None:
     """Copy a cluster's data, compare it, and use the copy from now on.
 

@@ -22,7 +22,7 @@ def command() -> None:
 @click.option("--print-join-command", is_flag=True, help="Print the complete `knarr join` command.")
 def create(data_dir: str | None, master: bool, ttl: str, print_join_command: bool) -> None:
     """Create a token and print it."""
-    seconds, config = tokens.seconds_of(ttl), load(data_dir)
+    seconds, config = tokens.parse_ttl(ttl), load(data_dir)
     made = tokens.create(config, master, seconds)
     click.echo(tokens.join_command(config, made) if print_join_command else made.text)
 
@@ -32,9 +32,9 @@ def create(data_dir: str | None, master: bool, ttl: str, print_join_command: boo
 def list_(data_dir: str | None) -> None:
     """List the tokens."""
     click.echo(f"{'TOKEN':<25}{'FOR':<9}{'TTL':<10}EXPIRES")
-    for each in tokens.listed(load(data_dir)):
+    for each in tokens.list_tokens(load(data_dir)):
         ends = format_time(each.expires) if each.expires else "<never>"
-        click.echo(f"{each.text:<25}{'masters' if each.master else 'nodes':<9}{left(each):<10}{ends}")
+        click.echo(f"{each.text:<25}{'masters' if each.master else 'nodes':<9}{format_ttl(each):<10}{ends}")
 
 
 @command.command()
@@ -48,7 +48,7 @@ def delete(data_dir: str | None, token: tuple[str, ...]) -> None:
         click.echo(f"token {each.partition('.')[0]} deleted")
 
 
-def left(token: tokens.Token) -> str:
+def format_ttl(token: tokens.Token) -> str:
     """The remaining time, in kubeadm's format."""
     seconds = token.seconds_left()
     if seconds is None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
-from knarr.cluster.config import remembered, resolved
+from knarr.cluster.config import resolve_data_dir, saved_settings
 from knarr.cluster.supervision import systemd_unit
 from knarr.cluster.supervision.processes import command as program
 
@@ -21,7 +21,7 @@ def command(data_dir: str | None) -> None:
     knarr unit > /etc/systemd/system/knarr.service
     systemctl enable --now knarr
     """
-    directory = resolved(data_dir)
-    if remembered(directory):
+    directory = resolve_data_dir(data_dir)
+    if saved_settings(directory):
         systemd_unit.save_proxies(directory)
     click.echo(systemd_unit.render(program(), directory), nl=False)

@@ -15,7 +15,7 @@ from knarr.kits.log_format import log_to_stderr
 
 @click.command()
 @options.data_dir
-@options.cluster
+@options.host_settings
 @click.option("--detach", is_flag=True, help="Run in the background, and return once the cluster is ready.")
 @click.option(
     "--take-over",

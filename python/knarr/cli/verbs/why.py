@@ -31,7 +31,7 @@ def command(
     import json
 
     from knarr.cli.client_setup import local_kubeconfig, write_utf8
-    from knarr.cli.role import COLLECT_AFTER
+    from knarr.cli.role import GC_THRESHOLDS
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError
     from knarr.diagnosis.wording import printable
@@ -39,7 +39,7 @@ def command(
     from knarr.kubectl.flags import parse
     from knarr.kubectl.session import GLOBAL, Session
 
-    gc.set_threshold(*COLLECT_AFTER)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         line = parse(GLOBAL, [f"--namespace={namespace}", *arguments], command="knarr why")
     except UsageError as error:

@@ -12,7 +12,7 @@ from knarr.client.errors import ApiError, ConnectionFailed, Unauthorized
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.client.wire import Blocking, finish
-from knarr.cluster.api.masters import known
+from knarr.cluster.api.masters import known_addresses
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 
@@ -22,7 +22,9 @@ LAST_SERVER_SECONDS_MAX = 60.0
 MEMBERS = "/knarr/v1/members"
 NO_NODE = "its Node does not exist"
 PRESSURES = ("DiskPressure", "MemoryPressure", "PIDPressure")
-REJECTED = "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
+CERTIFICATE_REJECTED = (
+    "the cluster rejects this host's certificate: the host was removed, or missed a rotation of the CA"
+)
 
 
 def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
@@ -36,11 +38,11 @@ def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], 
     return finish(run())
 
 
-def no_response(url: str, cause: Exception) -> str:
+def no_response_message(url: str, cause: Exception) -> str:
     return f"{url} does not respond: {str(cause).removeprefix(f'{url}: ')}"
 
 
-def with_master(
+def send_to_master(
     config: Config,
     request: Callable[[HttpClient], Awaitable[T]],
     *,
@@ -50,15 +52,15 @@ def with_master(
 ) -> T:
     """Send a request to this host's server or, on a node, to the first master that accepts it. `others` skips this
     host's server, and `at` names the only ADDRESS:PORT to try. Raises ApiError, or Refusal if no master responds."""
-    urls = [f"https://{each}" for each in known(config)]
+    urls = [f"https://{each}" for each in known_addresses(config)]
     if at:
         urls = [f"https://{at}"]
     elif config.master:
         urls = [url for url in urls if url != config.server_url] if others else [config.server_url]
-    return _with_first(config, urls, request, seconds)
+    return _try_servers(config, urls, request, seconds)
 
 
-def _with_first(config: Config, urls: list[str], request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
+def _try_servers(config: Config, urls: list[str], request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
     pki, user = config.paths.pki, "admin" if config.master else "agent"
     why = "" if urls else "this host knows no other master"
     for url in urls:
@@ -67,7 +69,7 @@ def _with_first(config: Config, urls: list[str], request: Callable[[HttpClient],
             ca, certificate, key = ((pki / name).read_bytes() for name in ("ca.crt", f"{user}.crt", f"{user}.key"))
             return send(Connection((url,), ca, certificate, key), request, timeout)
         except (OSError, ValueError, ConfigError, ConnectionFailed) as cause:
-            why = why or no_response(url, cause)
+            why = why or no_response_message(url, cause)
     raise Refusal(why, "see `knarr status`")
 
 
@@ -76,7 +78,9 @@ def call(
 ) -> dict[str, Any]:
     """Send a JSON request to a master, and parse the response. An empty response gives an empty object."""
     data = None if body is None else json.dumps(body).encode()
-    response = with_master(config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds)
+    response = send_to_master(
+        config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds
+    )
     result: dict[str, Any] = json.loads(response or b"{}")
     return result
 
@@ -84,40 +88,42 @@ def call(
 def call_at(config: Config, address: str, method: str, path: str, body: Any = None) -> dict[str, Any]:
     """Like `call`, but to the master at ADDRESS:PORT."""
     data = None if body is None else json.dumps(body).encode()
-    response = with_master(config, lambda http: http.request(method, path, body=data), seconds=SECONDS_MAX, at=address)
+    response = send_to_master(
+        config, lambda http: http.request(method, path, body=data), seconds=SECONDS_MAX, at=address
+    )
     result: dict[str, Any] = json.loads(response or b"{}")
     return result
 
 
 @contextmanager
-def failing_as(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
+def translate_api_errors(what: str, hint: str = "see `knarr status`") -> Iterator[None]:
     """Turns an error response into a Refusal."""
     try:
         yield
     except Unauthorized:
-        raise Refusal(f"{what}: {REJECTED}", f"{JOIN_AGAIN}. For a master, add --master to both") from None
+        raise Refusal(f"{what}: {CERTIFICATE_REJECTED}", f"{JOIN_AGAIN}. For a master, add --master to both") from None
     except ApiError as error:
         raise Refusal(f"{what}: {error.message}", hint) from None
 
 
 def probe(config: Config, path: str) -> tuple[bytes | None, str]:
     """The body of a GET response, or None and why it failed, on one line."""
-    return _probed(path, lambda: with_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX))
+    return _run_probe(path, lambda: send_to_master(config, lambda http: http.request("GET", path), seconds=SECONDS_MAX))
 
 
 def probe_master(config: Config, address: str, path: str) -> tuple[bytes | None, str]:
     """`probe` for the master at ADDRESS:PORT."""
     urls = [f"https://{address}"]
-    return _probed(path, lambda: _with_first(config, urls, lambda http: http.request("GET", path), SECONDS_MAX))
+    return _run_probe(path, lambda: _try_servers(config, urls, lambda http: http.request("GET", path), SECONDS_MAX))
 
 
-def _probed(path: str, request: Callable[[], bytes]) -> tuple[bytes | None, str]:
+def _run_probe(path: str, request: Callable[[], bytes]) -> tuple[bytes | None, str]:
     try:
         return request(), ""
     except Refusal as refusal:
         return None, refusal.message
     except Unauthorized:
-        return None, REJECTED
+        return None, CERTIFICATE_REJECTED
     except ApiError as error:
         text = error.body.decode(errors="replace") or error.message
         lines = [line for line in text.splitlines() if not line.startswith("[+]")]  # /readyz lists passed checks too
@@ -165,8 +171,8 @@ def require_master(config: Config) -> None:
         raise Refusal("this host is a node, not a master", "run it on a master")
 
 
-def group(config: Config) -> dict[str, Any]:
+def get_members(config: Config) -> dict[str, Any]:
     """The cluster's id, members, state and metrics, from this host's server. Raises Refusal."""
     require_master(config)
-    with failing_as("cannot list the members"):
+    with translate_api_errors("cannot list the members"):
         return call(config, "GET", MEMBERS)

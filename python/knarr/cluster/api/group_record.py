@@ -17,7 +17,7 @@ from typing import Any
 from knarr.cluster.config import Config
 from knarr.kits.system.paths import write_atomic
 
-LABEL = "group.json"  # in the store's directory
+LABEL_FILE = "group.json"  # in the store's directory
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ def successor(new_id: str, *earlier: Group | None) -> Group:
     return Group(new_id, recoveries, max([int(time.time()), *(each.founded + 1 for each in known)]))
 
 
-def group_in(value: Any) -> Group | None:
+def parse_group(value: Any) -> Group | None:
     """The group in a JSON value; None if it is not one."""
     match value:
         case {"id": str(name), "recoveries": int(recoveries), "founded": int(founded)} if min(recoveries, founded) >= 0:
@@ -78,8 +78,8 @@ class Record:
 
 def read(config: Config) -> Record | None:
     """Returns None for a missing or damaged record. It is then rebuilt from the store or a master's response."""
-    record = _record_in(_json(config.paths.group))
-    label = group_in(_json(config.paths.store / LABEL)) if config.master else None
+    record = _parse_record(_read_json(config.paths.group))
+    label = parse_group(_read_json(config.paths.store / LABEL_FILE)) if config.master else None
     if label is not None and (record is None or label.succeeds(record.group)):
         superseded_by = record.superseded_by if record and record.latest.succeeds(label) else None
         return Record(label, superseded_by=superseded_by)
@@ -93,18 +93,18 @@ def write(config: Config, record: Record) -> None:
 
 def write_label(store: Path, group: Group) -> None:
     """Raises OSError."""
-    if group_in(_json(store / LABEL)) != group:
-        write_atomic(store / LABEL, json.dumps(dataclasses.asdict(group)).encode(), 0o600)
+    if parse_group(_read_json(store / LABEL_FILE)) != group:
+        write_atomic(store / LABEL_FILE, json.dumps(dataclasses.asdict(group)).encode(), 0o600)
 
 
-def _json(path: Path) -> Any:
+def _read_json(path: Path) -> Any:
     try:
         return json.loads(path.read_bytes())
     except (FileNotFoundError, NotADirectoryError, ValueError):
         return None
 
 
-def _record_in(value: Any) -> Record | None:
+def _parse_record(value: Any) -> Record | None:
     match value:
         case {
             "group": named,
@@ -115,6 +115,6 @@ def _record_in(value: Any) -> Record | None:
             "former": list(former),
             "removed": bool(removed),
             "superseded_by": later,
-        } if (group := group_in(named)) and min(member, applied) >= 0:
-            return Record(group, member, applied, address, masters, tuple(former), removed, group_in(later))
+        } if (group := parse_group(named)) and min(member, applied) >= 0:
+            return Record(group, member, applied, address, masters, tuple(former), removed, parse_group(later))
     return None

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 GROUP_POLL_SECONDS = 1.0
 MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, it lists all members, even stopped ones.
-KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
+ADDRESSES_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
 log = logging.getLogger(__name__)
 
 
@@ -43,7 +43,7 @@ def member_address(api: str) -> str:
     return f"{host}:{int(port) + 1}"
 
 
-def known(config: Config) -> list[str]:
+def known_addresses(config: Config) -> list[str]:
     """ADDRESS:PORT of each known master."""
     try:
         listed = json.loads(config.paths.masters.read_bytes())
@@ -53,24 +53,24 @@ def known(config: Config) -> list[str]:
     return found or [own_address(config) if config.master else config.join]
 
 
-def remember(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
+def save_addresses(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
     """Save masters, and return all known ones. Unless the list is complete, the recently known ones stay: one that does
     not serve now may later be the only one left. Raises OSError."""
-    before = known(config)
-    found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:KNOWN_MAX]
+    before = known_addresses(config)
+    found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:ADDRESSES_MAX]
     if found != before or not config.paths.masters.exists():
         write_private(config.paths.masters, json.dumps(found).encode())
     return found
 
 
-def forward(config: Config) -> _core.Forwarder:
+def start_forwarder(config: Config) -> _core.Forwarder:
     """A forwarder from this host to a working master. It runs as long as the object exists. Raises OSError."""
     from knarr import _core
 
     own = own_address(config) if config.master else ""
     authority = config.paths.pki / "ca.crt"
     made = _core.Forwarder(authority.read_bytes(), own, authority)
-    made.set_masters(known(config))
+    made.set_masters(known_addresses(config))
     if (record := group_record.read(config)) is not None:
         made.set_group(*dataclasses.astuple(record.latest))
     made.serve(config.forwarder_host, config.forwarder_port)
@@ -108,7 +108,7 @@ async def follow(config: Config, on_change: Callable[[Sequence[str], Sequence[st
             return  # ignore an empty list: a cluster without masters could not have sent it
         try:
             members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
-            on_change(remember(config, [*masters, *members], is_complete=bool(members)), masters)
+            on_change(save_addresses(config, [*masters, *members], is_complete=bool(members)), masters)
         except OSError as error:
             log.warning("the list of masters could not be saved", extra={"error": str(error)})
             on_change(masters, masters)

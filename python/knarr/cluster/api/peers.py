@@ -24,11 +24,11 @@ class Peer:
     member: int
 
 
-def ask(config: Config, addresses: Iterable[str], authority: bytes | None = None) -> list[Peer]:
+def probe(config: Config, addresses: Iterable[str], authority: bytes | None = None) -> list[Peer]:
     """The masters that respond with a certificate of this host's CA, or of `authority`; none if it is unreadable."""
     from knarr import _core
 
-    targets = {each: target for each in addresses if (target := _resolved(each))}
+    targets = {each: target for each in addresses if (target := _resolve(each))}
     if not targets:
         return []
     try:
@@ -43,12 +43,12 @@ def ask(config: Config, addresses: Iterable[str], authority: bytes | None = None
     ]
 
 
-def fellow_masters(config: Config) -> list[str]:
+def peer_addresses(config: Config) -> list[str]:
     """The addresses of the other masters of this master's group, as far as it knows them."""
     record = group_record.read(config)
     if record is not None and record.masters:
         return list(record.others(config.node_name).values())
-    return [each for each in masters.known(config) if each != masters.own_address(config)]
+    return [each for each in masters.known_addresses(config) if each != masters.own_address(config)]
 
 
 def latest_after(record: Record, found: Iterable[Peer]) -> Peer | None:
@@ -57,7 +57,7 @@ def latest_after(record: Record, found: Iterable[Peer]) -> Peer | None:
     return max(later, key=lambda each: each.group.founded if each.group else 0, default=None)
 
 
-def _resolved(address: str) -> str:
+def _resolve(address: str) -> str:
     """IP:PORT; "" for a name that cannot be resolved."""
     host, _, port = address.rpartition(":")
     try:

@@ -13,7 +13,7 @@ from knarr.cluster.backup import snapshots
 from knarr.cluster.backup.backup_s3 import Bucket
 from knarr.cluster.backup.backup_state import Backup
 from knarr.cluster.config import Config
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url, is_url, parse
 
@@ -24,8 +24,8 @@ def save(config: Config, location: str, s3: Mapping[str, Any]) -> dict[str, Any]
         return snapshots.save(config, Path(location))
     url = _object_url(location)
     bucket, file = Bucket(url.bucket, s3), config.paths.snapshot_scratch / "upload"
-    with snapshots.working(config):
-        backup_settings.require_key_apart(config, uploading=True)
+    with snapshots.lock_scratch(config):
+        backup_settings.check_key_exposure(config, uploading=True)
         if any(each.path == str(url) for each in bucket.objects(url.parent)):
             raise Refusal(f"{url} exists", "name a new object")
         with snapshots.verified_draft(config, file) as about:
@@ -46,7 +46,7 @@ def local_file(location: str, s3: Mapping[str, Any]) -> Iterator[Path]:
         try:
             bucket.download(url, file)
         except OSError as cause:
-            refusal = refused_by_machine(cause, scratch)
+            refusal = os_error_refusal(cause, scratch)
             raise Refusal(refusal.message, f"{refusal.hint}, or set TMPDIR to another directory") from None
         try:
             yield file
@@ -54,7 +54,7 @@ def local_file(location: str, s3: Mapping[str, Any]) -> Iterator[Path]:
             raise Refusal(*(text.replace(str(file), str(url)) for text in (error.message, error.hint))) from None
 
 
-def listing(location: str, s3: Mapping[str, Any]) -> list[Backup]:
+def list_backups(location: str, s3: Mapping[str, Any]) -> list[Backup]:
     """The files in a directory or below a prefix, oldest first, without drafts. Raises Refusal, OSError."""
     if is_url(location):
         prefix = parse(location)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from obstore.store import ClientConfig, S3Config
 
 CONNECT_SECONDS_MAX: Final = 10
-SILENCE_SECONDS_MAX: Final = 120  # it includes the upload of one part
+READ_SECONDS_MAX: Final = 120  # it includes the upload of one part
 TRANSFER_SECONDS_MAX: Final = 3 * 3600
 RETRIES_MAX: Final = 3  # S3 expects clients to repeat a request after a 500 or 503
 PART_BYTES: Final = 5 << 20  # the least that S3 accepts
@@ -45,7 +45,7 @@ class Bucket:
         backup_s3_settings.require_library()
         from obstore.store import S3Store
 
-        self._access = access = backup_s3_settings.access(values)
+        self._access = access = backup_s3_settings.load_access(values)
         # With keys, the library asks no metadata service. Some servers lack the request that deletes in bulk.
         config: S3Config = {
             "region": access.region,
@@ -56,7 +56,7 @@ class Bucket:
         client: ClientConfig = {
             "allow_http": access.endpoint.startswith("http://"),
             "connect_timeout": timedelta(seconds=CONNECT_SECONDS_MAX),
-            "read_timeout": timedelta(seconds=SILENCE_SECONDS_MAX),
+            "read_timeout": timedelta(seconds=READ_SECONDS_MAX),
             "timeout": timedelta(seconds=seconds_max or TRANSFER_SECONDS_MAX),
         }
         if access.endpoint:
@@ -65,13 +65,13 @@ class Bucket:
             config["session_token"] = access.token
         if access.ca:
             client["root_certificate"] = access.ca
-        with self._failing_as("cannot use", Url(name, "")), _without_aws_variables():
+        with self._translate_errors("cannot use", Url(name, "")), _without_aws_variables():
             retries = 0 if seconds_max else RETRIES_MAX
             self._store = S3Store(name, config=config, client_options=client, retry_config={"max_retries": retries})
 
     def objects(self, prefix: Url) -> list[Backup]:
         """The objects directly below the prefix."""
-        with self._failing_as("cannot list", prefix):
+        with self._translate_errors("cannot list", prefix):
             found = self._store.list_with_delimiter(prefix.key or None)["objects"]
         return [
             Backup(str(Url(prefix.bucket, each["path"])), each["size"], each["last_modified"].timestamp())
@@ -82,7 +82,7 @@ class Bucket:
         """Upload a file and read it back. An object that differs is deleted."""
         with file.open("rb") as content:
             expected = hashlib.file_digest(content, "sha256").digest()
-        with self._failing_as("cannot write", url):
+        with self._translate_errors("cannot write", url):
             self._store.put(url.key, file, chunk_size=PART_BYTES, max_concurrency=PARALLEL_PARTS)
         try:
             stored = hashlib.sha256()
@@ -101,15 +101,15 @@ class Bucket:
             out.writelines(self._pieces(url))
 
     def delete(self, url: Url) -> None:
-        with self._failing_as("cannot delete", url):
+        with self._translate_errors("cannot delete", url):
             self._store.delete(url.key)
 
     def _pieces(self, url: Url) -> Iterator[bytes]:
-        with self._failing_as("cannot read", url):
+        with self._translate_errors("cannot read", url):
             yield from map(bytes, self._store.get(url.key).stream(min_chunk_size=1 << 20))
 
     @contextmanager
-    def _failing_as(self, action: str, url: Url) -> Iterator[None]:
+    def _translate_errors(self, action: str, url: Url) -> Iterator[None]:
         from obstore.exceptions import BaseError
 
         try:
@@ -118,12 +118,12 @@ class Bucket:
             access, text = self._access, str(cause)
             for secret in filter(None, (access.secret, access.token)):
                 text = text.replace(secret, "***")
-            why = reason(text)
+            why = summarize_error(text)
             hint = next((hint for part, hint in HINTS.items() if part in why), SERVER_HINT)
             raise Refusal(f"{action} {url} at {access.endpoint or 'AWS'}: {why}", hint) from None
 
 
-def reason(text: str) -> str:
+def summarize_error(text: str) -> str:
     """One line from an error of the library. Of a response it takes only the status and the error code, because servers
     repeat the request's headers there."""
     summary, _, details = text.partition("\n\nDebug source:")

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.settings.parsing import parse_schedule
 
-FIRST_SECONDS: Final = 600
+INITIAL_DELAY_SECONDS: Final = 600
 """No backup is made this soon after a start, when the cluster is busy."""
 RETRY_SECONDS: Final = 300
 OVERDUE_SECONDS: Final = 3600
@@ -53,7 +53,7 @@ def write(config: Config, state: State) -> None:
     write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
 
 
-def newest(config: Config) -> str | None:
+def newest_path(config: Config) -> str | None:
     """The path or URL of this master's last backup, for hints. It looks only at the data directory, because any other
     place may not respond."""
     for each in reversed(read(config).backups):
@@ -62,14 +62,14 @@ def newest(config: Config) -> str | None:
     return max(map(str, config.paths.backups.glob(f"knarr-{config.node_name[:200]}-[0-9]*Z*.tar*")), default=None)
 
 
-def scheduled(config: Config, state: State, started: float, now: float) -> float:
+def next_backup_time(config: Config, state: State, started: float, now: float) -> float:
     """When the next backup is due, including a missed one. `started` is the server's start time."""
     schedule = parse_schedule(config.snapshot_schedule_cron)
 
     def after(instant: float) -> float:
         return schedule.after(int(instant)) or float(1 << 40)
 
-    earliest = started + min(FIRST_SECONDS, after(after(started)) - after(started))
+    earliest = started + min(INITIAL_DELAY_SECONDS, after(after(started)) - after(started))
     if state.succeeded is None or state.succeeded > now:  # the clock was set back
         return earliest
     retry = state.failed + RETRY_SECONDS if state.error else float("inf")  # the user's attempt may have failed
@@ -77,4 +77,4 @@ def scheduled(config: Config, state: State, started: float, now: float) -> float
 
 
 def is_overdue(config: Config, state: State, started: float, now: float) -> bool:
-    return now > scheduled(config, state, started, now) + OVERDUE_SECONDS
+    return now > next_backup_time(config, state, started, now) + OVERDUE_SECONDS

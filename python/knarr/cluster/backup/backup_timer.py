@@ -55,7 +55,7 @@ class BackupTimer:
         while not self.stopping.is_set():
             state, now = backup_state.read(self.config), time.time()
             started = now - (time.monotonic() - began)
-            due = backup_state.scheduled(self.config, state, started, now)
+            due = backup_state.next_backup_time(self.config, state, started, now)
             failing = failing and now >= due
             overdue = backup_state.is_overdue(self.config, state, started, now)
             self.publish(metrics(state, failing or bool(state.error), overdue))
@@ -87,7 +87,7 @@ class BackupTimer:
     def _save(self) -> tuple[int, str]:
         """The exit code and the output. Raises OSError."""
         arguments = [*command(), "snapshot", "save", "--data-dir", self.config.data_dir]
-        environment = {name: value for name, value in os.environ.items() if name != notify.VARIABLE}
+        environment = {name: value for name, value in os.environ.items() if name != notify.FD_VARIABLE}
         end = time.monotonic() + BACKUP_SECONDS_MAX
         with subprocess.Popen(
             arguments, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT

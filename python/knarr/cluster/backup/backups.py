@@ -23,7 +23,7 @@ from knarr.cluster.backup import backup_state, snapshots
 from knarr.cluster.backup.backup_s3 import Bucket
 from knarr.cluster.backup.backup_state import Backup, State
 from knarr.cluster.config import Config
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.kits.system.paths import make_directory
@@ -31,23 +31,23 @@ from knarr.kits.system.paths import make_directory
 
 def make(config: Config) -> Backup:
     """Make a backup. Raises OSError, or a Refusal that `knarr status` then shows too."""
-    with snapshots.working(config):
+    with snapshots.lock_scratch(config):
         try:
             prefix = backup_settings.bucket_prefix(config)
-            return _upload(config, prefix) if prefix else _make(config)
+            return _upload(config, prefix) if prefix else _save_locally(config)
         except (Refusal, OSError) as cause:
-            refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, config.data_dir)
+            refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
             with suppress(OSError):  # `knarr status` notices a full disk by itself
                 failed = replace(backup_state.read(config), error=refusal.message, hint=refusal.hint)
                 backup_state.write(config, replace(failed, failed=time.time()))
             raise refusal from None
 
 
-def _make(config: Config) -> Backup:
-    backup_settings.require_key_apart(config)
+def _save_locally(config: Config) -> Backup:
+    backup_settings.check_key_exposure(config)
     directory = backup_settings.directory(config)
     make_directory(directory, 0o700)
-    state = _resumed(backup_state.read(config))
+    state = _resolve_pending(backup_state.read(config))
     backup_settings.require_space(config, directory, state.backups[-1].size if state.backups else 1)
     now = time.time()
     file = Path(_free_name(config, state, now, str(directory), os.path.lexists))
@@ -59,20 +59,20 @@ def _make(config: Config) -> Backup:
         snapshots.publish(file)
     # Backups in an earlier directory are left alone.
     backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), made)
-    _retain(config, backups, os.unlink)
+    _apply_retention(config, backups, os.unlink)
     return made
 
 
 def _upload(config: Config, prefix: Url) -> Backup:
-    backup_settings.require_key_apart(config, uploading=True)
-    bucket = Bucket(prefix.bucket, backup_s3_settings.of(config))
+    backup_settings.check_key_exposure(config, uploading=True)
+    bucket = Bucket(prefix.bucket, backup_s3_settings.from_config(config))
 
     def delete(path: str) -> None:
         bucket.delete(backup_s3_settings.parse(path))
 
     sizes = {each.path: each.size for each in bucket.objects(prefix)}
     state, now = backup_state.read(config), time.time()
-    unverified, state = state.pending, _resumed(state)
+    unverified, state = state.pending, _resolve_pending(state)
     path, file = (
         _free_name(config, state, now, str(prefix), sizes.__contains__),
         config.paths.snapshot_scratch / "upload",
@@ -84,7 +84,7 @@ def _upload(config: Config, prefix: Url) -> Backup:
         made = Backup(path, snapshots.draft_of(file).stat().st_size, now)
         backup_state.write(config, replace(state, pending=made))
         bucket.upload(snapshots.draft_of(file), backup_s3_settings.parse(path))
-    _retain(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), made), delete)
+    _apply_retention(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), made), delete)
     return made
 
 
@@ -94,14 +94,14 @@ def _require_leader(about: dict[str, Any]) -> None:
         raise Refusal("this master has no leader, so its data may be out of date", hint)
 
 
-def _retain(config: Config, backups: tuple[Backup, ...], delete: Callable[[str], None]) -> None:
+def _apply_retention(config: Config, backups: tuple[Backup, ...], delete: Callable[[str], None]) -> None:
     backup_state.write(config, State(backups))
     for old in backups[: -config.snapshot_retention]:
         delete(old.path)
     backup_state.write(config, State(backups[-config.snapshot_retention :]))
 
 
-def _resumed(state: State) -> State:
+def _resolve_pending(state: State) -> State:
     if state.pending is None or backup_s3_settings.is_url(state.pending.path):
         return replace(state, pending=None)
     with suppress(OSError):  # its directory may be gone or broken

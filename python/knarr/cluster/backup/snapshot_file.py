@@ -50,7 +50,7 @@ def write(
             archive.addfile(head, content)
 
         digests[STORE] = hashlib.file_digest(data, "sha256").hexdigest()
-        members[SUMS] = _sums(digests)
+        members[SUMS] = _format_checksums(digests)
         for name, content in members.items():
             add(name, io.BytesIO(content), len(content))
         data.seek(0)
@@ -67,7 +67,7 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
     size = 0
     try:
         with file.open("rb") as raw:
-            plain = _decrypted(file, raw, identities)
+            plain = _decrypt(file, raw, identities)
             with tarfile.open(fileobj=plain, mode="r|*") as archive:
                 for member in archive:
                     content = archive.extractfile(member) if member.isfile() else None
@@ -79,25 +79,29 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
             while plain.read(1 << 20):
                 pass
     except age.Damaged as cause:
-        raise damaged(file, str(cause)) from None
+        raise damage_error(file, str(cause)) from None
     except (tarfile.TarError, zlib.error, EOFError) as cause:
-        raise damaged(file, str(cause)) if digests else _foreign(file, "") from None
+        raise damage_error(file, str(cause)) if digests else _format_error(file, "") from None
     for name in (ABOUT, *KEYS, STORE):
         if name not in digests:
-            raise damaged(file, f"it lacks {name}") if ABOUT in digests else _foreign(file, f": it lacks {name}")
+            raise (
+                damage_error(file, f"it lacks {name}")
+                if ABOUT in digests
+                else _format_error(file, f": it lacks {name}")
+            )
     sums = files.pop(SUMS, None)
-    if sums is not None and sums != _sums({name: each for name, each in digests.items() if name != SUMS}):
-        raise damaged(file, "its checksums do not match")
+    if sums is not None and sums != _format_checksums({name: each for name, each in digests.items() if name != SUMS}):
+        raise damage_error(file, "its checksums do not match")
     try:
         about = dict(json.loads(files.pop(ABOUT)))
     except (ValueError, TypeError):
-        raise damaged(file, f"{ABOUT} is invalid") from None
+        raise damage_error(file, f"{ABOUT} is invalid") from None
     if about.pop("checksums", False) and sums is None:
-        raise damaged(file, f"it lacks {SUMS}")
+        raise damage_error(file, f"it lacks {SUMS}")
     return Contents(about | {"bytes": size}, files)
 
 
-def identities_in(file: Path | None) -> list[bytes]:
+def read_identities(file: Path | None) -> list[bytes]:
     """The private keys in the file of --identity. Raises Refusal, OSError."""
     if file is None:
         return []
@@ -110,15 +114,15 @@ def identities_in(file: Path | None) -> list[bytes]:
         raise Refusal(f"{file}, {cause}", "name a file from `knarr snapshot keygen` or `age-keygen`") from None
 
 
-def damaged(file: Path, why: str) -> Refusal:
+def damage_error(file: Path, why: str) -> Refusal:
     return Refusal(f"{file} is damaged: {why}", "use another copy of it, or an older snapshot")
 
 
-def _foreign(file: Path, why: str) -> Refusal:
+def _format_error(file: Path, why: str) -> Refusal:
     return Refusal(f"{file} is not a snapshot{why}", "name a file from `knarr snapshot save`")
 
 
-def _decrypted(file: Path, raw: io.BufferedReader, identities: Sequence[bytes]) -> IO[bytes]:
+def _decrypt(file: Path, raw: io.BufferedReader, identities: Sequence[bytes]) -> IO[bytes]:
     if not raw.peek(len(age.MAGIC)).startswith(age.MAGIC):
         return raw
     if not identities:
@@ -139,7 +143,7 @@ def _copy(content: IO[bytes], to: Path | None) -> str:
     return digest.hexdigest()
 
 
-def _sums(digests: Mapping[str, str]) -> bytes:
+def _format_checksums(digests: Mapping[str, str]) -> bytes:
     """Format the digests as sha256sum does."""
     return "".join(f"{digests[name]}  {name}\n" for name in sorted(digests)).encode(errors="replace")
 

@@ -18,12 +18,12 @@ from typing import Any
 
 from knarr.cluster import encryption
 from knarr.cluster.api import masters
-from knarr.cluster.api.admin_client import call, failing_as, group, require_master
+from knarr.cluster.api.admin_client import call, get_members, require_master, translate_api_errors
 from knarr.cluster.backup import snapshot_file
 from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents, create_store
 from knarr.cluster.config import Config
-from knarr.cluster.pki.prepare import alone
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.pki.prepare import lock_directory
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings, security
 from knarr.cluster.supervision.processes import role_of
 from knarr.cluster.waiting import wait_until
@@ -39,7 +39,7 @@ SAVE_SECONDS_MAX = 600.0  # How long the file may stop growing.
 def save(config: Config, file: Path) -> dict[str, Any]:
     """Save everything acknowledged so far, while the cluster keeps running. Returns the same as `status`. Raises
     Refusal, OSError."""
-    with working(config):
+    with lock_scratch(config):
         if os.path.lexists(file):
             raise Refusal(f"{file} exists", "name a new file")
         with verified_draft(config, file) as about:
@@ -48,7 +48,7 @@ def save(config: Config, file: Path) -> dict[str, Any]:
 
 
 @contextmanager
-def working(config: Config) -> Iterator[None]:
+def lock_scratch(config: Config) -> Iterator[None]:
     """Lock the scratch directory, and delete the leftovers of killed processes. Raises Refusal, OSError."""
     require_master(config)
     scratch = config.paths.snapshot_scratch
@@ -58,7 +58,7 @@ def working(config: Config) -> Iterator[None]:
             shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
 
     make_directory(scratch, 0o700)
-    with alone(scratch):
+    with lock_directory(scratch):
         clean()
         try:
             yield
@@ -81,18 +81,20 @@ def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
     try:
         draft.unlink(missing_ok=True)
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
-            about, data = saved_store(config)
+            about, data = save_store(config)
             backup_settings.require_space(config, file.parent, data.stat().st_size)
-            snapshot_file.write(out, about, files_of(config), data, [*recipients, *map(age.recipient_of, identities)])
+            snapshot_file.write(
+                out, about, collect_files(config), data, [*recipients, *map(age.recipient_of, identities)]
+            )
             data.unlink()
             out.flush()
             os.fsync(out.fileno())
             os.posix_fadvise(out.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # verify the disk, not the cache
-        yield loaded(draft, identities, config.paths.snapshot_scratch).about
+        yield trial_restore(draft, identities, config.paths.snapshot_scratch).about
     except OSError as cause:
         if cause.filename in (None, str(draft)):
             cause.filename = file
-        raise refused_by_machine(cause) from None
+        raise os_error_refusal(cause) from None
     finally:
         with suppress(OSError):
             draft.unlink()
@@ -103,9 +105,9 @@ def publish(file: Path) -> None:
     sync_directory(file.parent)
 
 
-def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
+def save_store(config: Config) -> tuple[dict[str, Any], Path]:
     """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
-    found = group(config)
+    found = get_members(config)
     # The server writes to the store's disk, before the size of the file is known.
     backup_settings.require_free(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
     about = {
@@ -113,10 +115,10 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
         "group": found.get("group"),
         "taken": format_time(datetime.datetime.now(datetime.UTC)),
         "by": config.node_name,
-        "masters": masters.known(config),
+        "masters": masters.known_addresses(config),
         "settings": config.shared(),
     }
-    with failing_as("cannot save a snapshot"):
+    with translate_api_errors("cannot save a snapshot"):
         if found["standing"]["serves"] or found["standing"].get("leader") is not None:
             call(config, "GET", "/api/v1/namespaces/default")  # a read waits until this master has caught up
         else:
@@ -126,11 +128,11 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
     return about, data
 
 
-def files_of(config: Config) -> dict[str, bytes]:
+def collect_files(config: Config) -> dict[str, bytes]:
     """Call this after saving the store, so that it includes all keys of the Secrets. Raises Refusal, OSError."""
-    with alone(config.paths.data_dir):  # a rotation replaces them one by one
+    with lock_directory(config.paths.data_dir):  # a rotation replaces them one by one
         files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
-    files[SECURITY_SETTINGS] = json.dumps(security.shared(config)).encode()
+    files[SECURITY_SETTINGS] = json.dumps(security.shared_settings(config)).encode()
     if (keys := encryption.backup_keys(config)) is not None:
         files[ENCRYPTION_KEYS] = keys
     return files
@@ -167,10 +169,10 @@ def status(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
 def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
     """Restore a snapshot into a temporary directory, and return its description. Raises Refusal, OSError."""
     with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
-        return loaded(file, identities, Path(scratch)).about
+        return trial_restore(file, identities, Path(scratch)).about
 
 
-def loaded(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
+def trial_restore(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
     contents = snapshot_file.read(file, identities, scratch / "data")
     create_store(file, scratch / "store", scratch / "data", "trial", "127.0.0.1:1", 0)
     return contents

@@ -1,6 +1,6 @@
 """`knarr check`: probes this host, and names each problem with its fix. No check changes a setting of the host.
 
-A check is a function of the settings and the host that yields results. `selected` lists them.
+A check is a function of the settings and the host that yields results. `select_checks` lists them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from knarr.agent.host.requirements import require_root
 from knarr.cluster.checks import kernel, network, ports
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, warning
-from knarr.cluster.config import Config, load, remembered
+from knarr.cluster.config import Config, load, saved_settings
 from knarr.cluster.refusal import Refusal
 
 Check = Callable[[Config, Host], Iterable[Result]]
@@ -27,14 +27,14 @@ def needs_root(_config: Config, _host: Host) -> Iterable[Result]:
         yield fatal(cause.message, cause.hint)
 
 
-def selected(config: Config, starting: bool) -> dict[str, Check]:
+def select_checks(config: Config, starting: bool) -> dict[str, Check]:
     """The checks for these settings, by name. `starting` omits those that the agent is about to make itself."""
     always: dict[str, Check] = {
         "system": kernel.system,
         "address": network.node_address,
         "resolver": network.resolver,
         "proxy": network.proxy,
-        "ports": ports.listening,
+        "ports": ports.role_ports,
     }
     if not config.real:
         return always
@@ -62,7 +62,7 @@ def selected(config: Config, starting: bool) -> dict[str, Check]:
 def run(config: Config, starting: bool = False) -> list[tuple[str, Result]]:
     """The results of all checks, each with its check's name."""
     results: list[tuple[str, Result]] = []
-    for name, check in selected(config, starting).items():
+    for name, check in select_checks(config, starting).items():
         try:
             results.extend((name, result) for result in check(config, Host()))
         except (OSError, ValueError, LookupError, subprocess.SubprocessError) as cause:
@@ -78,7 +78,7 @@ def enforce(config: Config, say: Callable[[str], None]) -> None:
     """
     results = run(config, starting=True)
     tolerated = []
-    if remembered(config.data_dir) and any(result.status == "error" for _, result in results):
+    if saved_settings(config.data_dir) and any(result.status == "error" for _, result in results):
         before = load(config.data_dir)
         tolerated = results if before == config else run(before, starting=True)
     errors = []

@@ -21,7 +21,7 @@ CONTROLLERS = ("cpu", "memory", "pids")
 def system(config: Config, host: Host) -> Iterator[Result]:
     name, page_bytes = host.release("PRETTY_NAME") or "Linux", os.sysconf("SC_PAGE_SIZE")
     yield ok(f"{name}, kernel {host.kernel}, {os.uname().machine}, page size {page_bytes >> 10} KiB")
-    reserved = node_settings.reserved(config.system_reserved)
+    reserved = node_settings.parse_reserved(config.system_reserved)
     for resource, capacity in (("cpu", os.cpu_count() or 1), ("memory", page_bytes * os.sysconf("SC_PHYS_PAGES"))):
         if amount(reserved, resource) > capacity:
             yield error(f"--system-reserved {resource}={reserved[resource]} is more than this host has", "reserve less")

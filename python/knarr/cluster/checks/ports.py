@@ -20,7 +20,7 @@ from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT
 SSH_PORT = 22
 
 
-def listening(config: Config, _host: Host) -> Iterator[Result]:
+def role_ports(config: Config, _host: Host) -> Iterator[Result]:
     """Check that the ports of the stopped roles are free."""
     other_port = "choose another with --port"
     if config.port == AgentConfig.port:
@@ -46,7 +46,7 @@ def bind_error(address: str, port: int, fix: str) -> Result | None:
         except OSError as cause:
             where = f"{bracketed(address)}:{port}"
             if cause.errno == errno.EADDRINUSE:
-                return fatal(f"{where} is in use{by_whom(address, port)}", fix)
+                return fatal(f"{where} is in use{describe_listener(address, port)}", fix)
             if cause.errno == errno.EADDRNOTAVAIL:
                 fix = "name one of this host's addresses with --node-ip, or use --node-ip auto"
                 return fatal(f"{address} is not an address of this host", fix)
@@ -78,21 +78,21 @@ def tunnel(config: Config, _host: Host) -> Iterator[Result]:
                 )
 
 
-def by_whom(address: str, port: int) -> str:
+def describe_listener(address: str, port: int) -> str:
     """` by NAME (pid N)`, if it can be found out."""
-    inodes = listeners(address, port)
+    inodes = listener_inodes(address, port)
     for entry in os.listdir("/proc"):
         if not entry.isdigit():
             continue
         try:
             if any(os.readlink(f"/proc/{entry}/fd/{fd}") in inodes for fd in os.listdir(f"/proc/{entry}/fd")):
-                return f" by {program(entry)} (pid {entry})"
+                return f" by {process_name(entry)} (pid {entry})"
         except OSError:
             continue
     return ""
 
 
-def program(pid: str) -> str:
+def process_name(pid: str) -> str:
     """The name of a process; for a script, the script and its first argument: `knarr server`. Raises OSError."""
     with open(f"/proc/{pid}/cmdline") as file:
         words = file.read().split("\0")[:-1]
@@ -102,7 +102,7 @@ def program(pid: str) -> str:
         return file.read().strip()
 
 
-def listeners(address: str, port: int) -> set[str]:
+def listener_inodes(address: str, port: int) -> set[str]:
     """`socket:[INODE]` of the listener on this port, at this address or at all addresses. Source: proc_net_tcp:
     addresses are hexadecimal 32-bit words in the machine's byte order."""
     packed = ipaddress.ip_address(address).packed

@@ -18,7 +18,7 @@ from knarr.cluster.config import Config
 from knarr.network import nft
 
 
-def required(severity: Callable[[str, str], Result], require: Callable[..., str], *arguments: str) -> Result:
+def check_requirement(severity: Callable[[str, str], Result], require: Callable[..., str], *arguments: str) -> Result:
     """Run one of the agent's checks, and convert its error to a result."""
     try:
         return ok(require(*arguments))
@@ -31,10 +31,10 @@ def runtime(config: Config, host: Host) -> Iterator[Result]:
         yield docker(config.docker_endpoint, host)
     elif config.cri is None:
         for name in OWN_RUNTIME_PROGRAMS:
-            yield required(fatal, require_program, name, host.install_command(name))
+            yield check_requirement(fatal, require_program, name, host.install_command(name))
     else:
         # Not fatal: at boot, the agent waits for a runtime that starts later.
-        yield required(error, require_cri, config.cri)
+        yield check_requirement(error, require_cri, config.cri)
 
 
 def docker(endpoint: str, host: Host) -> Result:
@@ -83,7 +83,7 @@ def tools(config: Config, host: Host) -> Iterator[Result]:
     if config.cri is None:
         needed += [("bridge", "iproute2", error), ("iptables", "iptables", warning)]
     for name, package, severity in needed:
-        yield required(severity, require_program, name, host.install_command(package))
+        yield check_requirement(severity, require_program, name, host.install_command(package))
 
 
 def cni(config: Config, host: Host) -> Iterator[Result]:

@@ -76,7 +76,7 @@ def _get(config: Config, path: str) -> dict[str, Any]:
     return call(config, "GET", f"/api/v1/{path}", seconds=API_SECONDS_MAX)
 
 
-def announce(config: Config, say: Say, leaving: bool = False) -> list[str]:
+def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
     """List what deleting this host's data affects. Returns the names of the volumes that are to be deleted."""
     may_ask = leaving or supervisor_of(config) is not None
     volumes = volumes_in(config.paths.data_dir, config.volumes_dir)
@@ -135,7 +135,7 @@ def _say_backups(config: Config, say: Say) -> None:
 
 def _say_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
     own = config.server_url.removeprefix("https://") if config.master else ""
-    other_masters = [each for each in masters.known(config) if each != own]
+    other_masters = [each for each in masters.known_addresses(config) if each != own]
     hosts, nodes = [f"{each} (master, as last known)" for each in other_masters], None
     if config.master and may_ask:
         with suppress(ApiError, Refusal):
@@ -166,7 +166,7 @@ def purge(directory: str, say: Say, confirm: Callable[[str], None] | None) -> No
     data_dir = Path(directory)
     if not has_only_kept_volumes(data_dir):
         config = load(directory)
-        announce(config, say)
+        report_impact(config, say)
         if confirm is not None:
             what = "the cluster's data" if config.master else "this node"
             confirm(f"Delete {what} in {directory}?")

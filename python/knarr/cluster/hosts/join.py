@@ -12,21 +12,21 @@ from urllib.parse import urlsplit
 
 from knarr.cluster import lifecycle
 from knarr.cluster.address import source_address
-from knarr.cluster.config import DEFAULTS, is_given, load, remembered, resolved, settle
+from knarr.cluster.config import DEFAULTS, is_given, load, resolve_data_dir, saved_settings, settle
 from knarr.cluster.hosts.join_request import (
-    ANOTHER,
-    Cluster,
-    ask_master,
-    ask_node,
+    NEW_COMMAND_HINT,
+    JoinTarget,
     cluster_settings,
+    fetch_pinned_ca,
     inherit_security,
+    inherit_settings,
+    join_as_master,
+    join_as_node,
     save,
-    shared,
-    trusted,
 )
 from knarr.cluster.hosts.rejoin import rejoin
 from knarr.cluster.hosts.tokens import TOKEN
-from knarr.cluster.pki.prepare import make_data_dir, undo
+from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, log_config, security
 from knarr.cluster.waiting import Say
@@ -42,14 +42,14 @@ def join(
     say: Say,
 ) -> None:
     """Join and start; returns once the node is Ready. Raises Refusal."""
-    url = checked_server(server)
+    url = parse_server_url(server)
     if not TOKEN.fullmatch(token):
-        raise Refusal("--token is invalid; a token looks like abcdef.0123456789abcdef", ANOTHER)
+        raise Refusal("--token is invalid; a token looks like abcdef.0123456789abcdef", NEW_COMMAND_HINT)
     if not re.fullmatch(r"sha256:[0-9a-f]{64}", ca_hash):
-        raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", ANOTHER)
-    directory = resolved(data_dir)
-    if remembered(directory):
-        rejoin(load(directory), Cluster(url, token, ca_hash), master, given, say)
+        raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", NEW_COMMAND_HINT)
+    directory = resolve_data_dir(data_dir)
+    if saved_settings(directory):
+        rejoin(load(directory), JoinTarget(url, token, ca_hash), master, given, say)
         return
     for name in ("kubeconfig", "tls_san"):
         if given.get(name) and not master:
@@ -73,20 +73,20 @@ def join(
     make_data_dir(config.paths)  # check this before the cluster relies on this host
     fresh = not any(config.paths.data_dir.iterdir())
     try:
-        authority = trusted(url, ca_hash)
+        authority = fetch_pinned_ca(url, ca_hash)
         cluster = cluster_settings(url, authority, token, say)
-        settings = shared(dict(cluster.get("settings", {})), given)
+        settings = inherit_settings(dict(cluster.get("settings", {})), given)
         if master and "security" in cluster:
             settings |= inherit_security(config, cluster["security"])
         config = security.with_files_read(settle(directory, {**dataclasses.asdict(config), **settings}), say)
         log_config.check_files(config, None)
         audit.check_log_path(config, None)
         # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
-        lifecycle.refuse_unfit(dataclasses.replace(config, store=""), lambda _warning: None)
-        files = (ask_master if master else ask_node)(config, url, authority, token, given, say)
+        lifecycle.run_preflight(dataclasses.replace(config, store=""), lambda _warning: None)
+        files = (join_as_master if master else join_as_node)(config, url, authority, token, given, say)
     except BaseException:  # This includes KeyboardInterrupt.
         if fresh:
-            undo(config.paths, there)
+            remove_partial_cluster(config.paths, there)
         raise
     config = settle(directory, {**dataclasses.asdict(config), **files.settings})
     save(config, files)
@@ -94,7 +94,7 @@ def join(
     lifecycle.up_detached(config, say)
 
 
-def checked_server(text: str) -> str:
+def parse_server_url(text: str) -> str:
     """--server as a URL without a path. Raises Refusal."""
     parts = urlsplit(text if "://" in text else f"https://{text}")
     try:

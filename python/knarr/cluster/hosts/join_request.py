@@ -20,9 +20,9 @@ from knarr.client.kubeconfig import Connection
 from knarr.client.tunnel import server_time
 from knarr.cluster import encryption
 from knarr.cluster.api import group_record
-from knarr.cluster.api.admin_client import no_response, send
-from knarr.cluster.api.group_record import Group, Record, group_in
-from knarr.cluster.api.masters import remember
+from knarr.cluster.api.admin_client import no_response_message, send
+from knarr.cluster.api.group_record import Group, Record, parse_group
+from knarr.cluster.api.masters import save_addresses
 from knarr.cluster.config import DEFAULTS, Config, write_private
 from knarr.cluster.pki import raft_ca
 from knarr.cluster.refusal import Refusal
@@ -37,15 +37,15 @@ CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; cert
 RESPONSE_SECONDS_MAX = 60.0
 BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
 SHARED_DEFAULTS = {name: DEFAULTS[name] for name in SHARED}  # an older master does not send the settings that it lacks
-NO_RESPONSE = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
-ANOTHER = (
+NO_RESPONSE_HINT = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
+NEW_COMMAND_HINT = (
     "on a master, run `knarr token create --print-join-command`, with --master for a master,"
     " and use the command that it prints"
 )
 
 
 @dataclass(frozen=True, slots=True)
-class Cluster:
+class JoinTarget:
     """The cluster that a join command names."""
 
     url: str
@@ -59,13 +59,13 @@ class Cluster:
 
 def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, Any]:
     """Write the files of the cluster's security settings, and return the settings. Raises Refusal."""
-    values, files = security.inherited(config, cluster)
+    values, files = security.inherit(config, cluster)
     for path, content in files.items():
         write_private(config.paths.data_dir / path, content)
     return values
 
 
-def authority_with(bundle: str, ca_hash: str) -> str:
+def find_ca(bundle: str, ca_hash: str) -> str:
     """The one among several CAs (PEM) whose key has this hash; "" if there is none. Raises ValueError."""
     from knarr.kits.crypto.certificates import key_hash
 
@@ -73,7 +73,7 @@ def authority_with(bundle: str, ca_hash: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class JoinResponse:
     """The cluster's response to this host."""
 
     settings: dict[str, Any]
@@ -83,14 +83,14 @@ class Told:
     encryption_keys: str = dataclasses.field(default="", repr=False)
 
 
-def save(config: Config, response: Told) -> None:
+def save(config: Config, response: JoinResponse) -> None:
     """Write a host's new identity and its settings. Raises Refusal, OSError."""
     # Write the agent's certificate last. Without it a node counts as damaged, so an interrupted join starts over.
     for path in sorted(response.contents, key=lambda path: path == "pki/agent.crt"):
         write_private(config.paths.data_dir / path, response.contents[path])
     if response.encryption_keys:
         encryption.restore_keys(config, response.encryption_keys.encode())
-    remember(config, response.masters)
+    save_addresses(config, response.masters)
     config.save()
     if response.group is None:
         config.paths.group.unlink(missing_ok=True)
@@ -98,33 +98,36 @@ def save(config: Config, response: Told) -> None:
         group_record.write(config, Record(response.group))
 
 
-def ask_node(
+def join_as_node(
     config: Config,
     url: str,
     authority: str,
     token: str,
     given: Mapping[str, Any],
     say: Say,
-) -> Told:
+) -> JoinResponse:
     """Join as a node. The private keys never leave this host. Raises Refusal."""
     from knarr.kits.crypto.certificates import make_key, pem_of_key, request
 
     keys = {name: make_key() for name in ("agent", "kubelet", "proxy")}
     requests = {name: request(key) for name, key in keys.items()}
     asked = {"name": config.node_name, "address": config.node_ip, "requests": requests}
-    answer = told(url, authority, token, asked, say)
+    answer = request_join(url, authority, token, asked, say)
     contents = {"pki/ca.crt": answer.get("authorities", authority).encode()}
     for name, key in keys.items():
         contents[f"pki/{name}.key"] = pem_of_key(key)
         contents[f"pki/{name}.crt"] = answer["certificates"][name].encode()
-    return Told(
-        shared(SHARED_DEFAULTS | answer["settings"], given), answer["masters"], contents, group_in(answer.get("group"))
+    return JoinResponse(
+        inherit_settings(SHARED_DEFAULTS | answer["settings"], given),
+        answer["masters"],
+        contents,
+        parse_group(answer.get("group")),
     )
 
 
-def ask_master(
+def join_as_master(
     config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say, replaces: bool = False
-) -> Told:
+) -> JoinResponse:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
     replaces: whether it takes the place of the member with its name. Raises Refusal."""
     asked: dict[str, Any] = {
@@ -134,28 +137,28 @@ def ask_master(
         "raftCA": True,
         "replaces": replaces,
     }
-    asked["security"] = security.fingerprints(security.shared(config))
-    answer = told(url, authority, token, asked, say)
+    asked["security"] = security.fingerprints(security.shared_settings(config))
+    answer = request_join(url, authority, token, asked, say)
     contents = {f"pki/{name}": content.encode() for name, content in answer["keys"].items()}
-    settings, group = shared(SHARED_DEFAULTS | answer["settings"], given), group_in(answer.get("group"))
+    settings, group = inherit_settings(SHARED_DEFAULTS | answer["settings"], given), parse_group(answer.get("group"))
     if "store" not in answer:
         settings |= (
-            {name: DEFAULTS[name] for name in store_settings.EXTERNAL} if replaces else {}
+            {name: DEFAULTS[name] for name in store_settings.ETCD_FIELDS} if replaces else {}
         )  # The cluster may have moved away from etcd.
         contents["invitation"] = base64.b64decode(answer["invitation"])
         if answer.get("raftCARequired"):
             contents[f"pki/{raft_ca.REQUIRED}"] = b""
-        return Told(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
+        return JoinResponse(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
     # Files that this host's flags name override those of the cluster.
-    settings |= shared(answer["store"]["settings"], given)
+    settings |= inherit_settings(answer["store"]["settings"], given)
     for name, content in answer["store"]["files"].items():
         if given.get(name) is None:
             contents[f"pki/{name}.pem"] = content.encode()
             settings[name] = str(config.paths.pki / f"{name}.pem")
-    return Told(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
+    return JoinResponse(settings, answer["masters"], contents, group, answer.get("encryptionKeys", ""))
 
 
-def trusted(url: str, ca_hash: str) -> str:
+def fetch_pinned_ca(url: str, ca_hash: str) -> str:
     """The CA (PEM) of the cluster at `url`, if its key has this hash. Raises Refusal for another CA, or if this host's
     clock is wrong."""
     from knarr.kits.crypto.certificates import key_hash
@@ -165,19 +168,19 @@ def trusted(url: str, ca_hash: str) -> str:
         authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
         found = key_hash(authority)
         # Nothing vouches for the other CAs in this response.
-        pinned = authority_with(authority.decode(), ca_hash)
+        pinned = find_ca(authority.decode(), ca_hash)
         now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
     except (ConnectionFailed, OSError, EOFError) as cause:
-        raise Refusal(no_response(url, cause), NO_RESPONSE) from None
+        raise Refusal(no_response_message(url, cause), NO_RESPONSE_HINT) from None
     except (ApiError, ValueError):
-        raise Refusal(f"{url} is not a knarr server: it does not publish a CA", ANOTHER) from None
+        raise Refusal(f"{url} is not a knarr server: it does not publish a CA", NEW_COMMAND_HINT) from None
     if not pinned:
-        raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {found}", ANOTHER)
-    refuse_clock(now)
+        raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {found}", NEW_COMMAND_HINT)
+    check_clock(now)
     return pinned
 
 
-def refuse_clock(server_now: datetime | None) -> None:
+def check_clock(server_now: datetime | None) -> None:
     """Raises Refusal if the clocks of the server and this host differ."""
     ahead = time.time() - server_now.timestamp() if server_now else 0.0
     if abs(ahead) > CLOCK_SECONDS_MAX:
@@ -198,8 +201,10 @@ def post(url: str, authority: str, token: str, body: dict[str, Any], say: Say | 
         except ConnectionFailed as cause:
             if "the server's certificate" in cause.message:
                 reason = cause.message.split(": ")[1]
-                raise Refusal(f"{url} could not prove that it belongs to that cluster: {reason}", ANOTHER) from None
-            raise Refusal(no_response(url, cause), NO_RESPONSE) from None
+                raise Refusal(
+                    f"{url} could not prove that it belongs to that cluster: {reason}", NEW_COMMAND_HINT
+                ) from None
+            raise Refusal(no_response_message(url, cause), NO_RESPONSE_HINT) from None
         except ApiError as error:
             if error.code in (429, 503) or error.retry_after:
                 return error.message
@@ -222,14 +227,14 @@ def cluster_settings(url: str, authority: str, token: str, say: Say) -> dict[str
         return {}
 
 
-def told(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
+def request_join(url: str, authority: str, token: str, asked: dict[str, Any], say: Say | None = None) -> dict[str, Any]:
     """The cluster's response to a request to join. Raises Refusal."""
     try:
         return post(url, authority, token, asked, say)
     except Unauthorized:
-        raise Refusal("the token is unknown or has expired", ANOTHER) from None
+        raise Refusal("the token is unknown or has expired", NEW_COMMAND_HINT) from None
     except ApiError as error:
-        hint = HINTS.get(error.code, ANOTHER)
+        hint = HINTS.get(error.code, NEW_COMMAND_HINT)
         if error.code == 409 and "member" in asked:
             hint += f"; a master that lost its disk comes back after `knarr member remove {asked['name']}` on another"
         raise Refusal(f"the cluster refuses: {error.message}", hint) from None
@@ -245,7 +250,7 @@ HINTS = {
 }
 
 
-def shared(settings: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
+def inherit_settings(settings: dict[str, Any], given: Mapping[str, Any]) -> dict[str, Any]:
     """The cluster's settings, applied to this host. Raises Refusal if the command line has other values."""
     for name, value in settings.items():
         if given.get(name) not in (None, tuple(value) if isinstance(value, list) else value):

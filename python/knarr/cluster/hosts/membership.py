@@ -13,11 +13,11 @@ from knarr.client.drain import Options, cordon, evict, has_ended, verdict
 from knarr.client.errors import ApiError, NotFound
 from knarr.cluster import address, lifecycle, startup, store_guard
 from knarr.cluster.api import group_record
-from knarr.cluster.api.admin_client import MEMBERS, call, failing_as, group, with_master
-from knarr.cluster.api.masters import api_address, known, remember
+from knarr.cluster.api.admin_client import MEMBERS, call, get_members, send_to_master, translate_api_errors
+from knarr.cluster.api.masters import api_address, known_addresses, save_addresses
 from knarr.cluster.config import Config, bracketed
 from knarr.cluster.hosts import deletion
-from knarr.cluster.pki.rotation_state import value_in
+from knarr.cluster.pki.rotation_state import secret_value
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.waiting import Say, wait_until
@@ -31,14 +31,14 @@ DRAIN_SECONDS_MAX = 180.0  # How long no pod may end, in addition to the longest
 DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 
 
-def would_hear(standing: dict[str, Any], member: dict[str, Any]) -> bool:
+def expects_heartbeats(standing: dict[str, Any], member: dict[str, Any]) -> bool:
     """Whether this master should get messages from that member. A follower gets them only from the leader."""
     return bool(standing["leads"] or standing["leader"] is None or member["leads"])
 
 
 def remove(config: Config, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Raises Refusal."""
-    with failing_as(f"{name} cannot be removed"):
+    with translate_api_errors(f"{name} cannot be removed"):
         try:
             call(config, "DELETE", f"{MEMBERS}/{quote(name, safe='')}", seconds=60)
         except NotFound:
@@ -47,13 +47,13 @@ def remove(config: Config, name: str) -> None:
 
 def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
     """Remove another host, and revoke its credentials. `force` allows an unknown host. Raises Refusal."""
-    is_member = any(each["name"] == name for each in group(config)["members"])
+    is_member = any(each["name"] == name for each in get_members(config)["members"])
     if name == config.node_name:
         raise Refusal(f"{name} is this host", "check the name, or run this command on another master")
     if not NAME.fullmatch(name):
         raise Refusal(f"{name!r} is not the name of a host", "see `kubectl get nodes`")
-    with failing_as(f"{name} cannot be removed"):
-        node, record = (found(config, path + name) for path in (NODES, HOST_RECORDS))
+    with translate_api_errors(f"{name} cannot be removed"):
+        node, record = (get_object(config, path + name) for path in (NODES, HOST_RECORDS))
         if not (is_member or node or record or force):
             raise Refusal(f"there is no host {name}", "see `kubectl get nodes`; if its Node is deleted, add --force")
         if is_member and not config.store:
@@ -62,11 +62,11 @@ def remove_host(config: Config, name: str, force: bool, say: Say) -> None:
         with suppress(NotFound):  # its agent may have registered again before it lost its access
             call(config, "DELETE", NODES + name)
     labels = node.get("metadata", {}).get("labels", {})
-    if is_member or CONTROL_PLANE in labels or value_in(record, "role") == "master":
-        say(advice_after_master(config, name))
+    if is_member or CONTROL_PLANE in labels or secret_value(record, "role") == "master":
+        say(key_rotation_advice(config, name))
 
 
-def found(config: Config, path: str, others: bool = False) -> dict[str, Any]:
+def get_object(config: Config, path: str, others: bool = False) -> dict[str, Any]:
     """An object; empty if it does not exist."""
     try:
         return call(config, "GET", path, others=others)
@@ -74,7 +74,7 @@ def found(config: Config, path: str, others: bool = False) -> dict[str, Any]:
         return {}
 
 
-def advice_after_master(config: Config, name: str) -> str:
+def key_rotation_advice(config: Config, name: str) -> str:
     etcd = "stop it, replace the client certificate for etcd, then " if config.store else ""
     return (
         f"{name} knew the cluster's keys, with which it can make new credentials. Unless its disk is safe,"
@@ -86,48 +86,48 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
     """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
     confirm: called once those are listed, before anything changes. Raises Refusal."""
     if original := original_address(config):
-        raise store_guard.copy_of(config.node_name, original)
+        raise store_guard.duplicate_error(config.node_name, original)
     if config.master:
-        members = group(config)["members"]
-        remember(config, [api_address(each["address"]) for each in members])
+        members = get_members(config)["members"]
+        save_addresses(config, [api_address(each["address"]) for each in members])
         if not any(each["voter"] and each["name"] != config.node_name for each in members):
             raise Refusal(
                 "this is the only master", "join another master first. Only to delete the whole cluster: `knarr reset`"
             )
         if not config.store:  # before the pods are evicted
-            with failing_as("this master cannot leave"):
+            with translate_api_errors("this master cannot leave"):
                 call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
-    doomed = deletion.announce(config, say, leaving=True)  # after the drain, a node may not read its volumes
+    doomed = deletion.report_impact(config, say, leaving=True)  # after the drain, a node may not read its volumes
     confirm()
     drain(config, say)
     if config.master and not config.store:
-        with failing_as("the group stays"):
+        with translate_api_errors("the group stays"):
             call(config, "DELETE", f"{MEMBERS}/{config.node_name}?leaving=true", others=True, seconds=30)
         say(f"{config.node_name} is no longer a master")
     lifecycle.down(config, say)
-    with failing_as("the Node stays"):
+    with translate_api_errors("the Node stays"):
         call(config, "POST", LEAVE, {"name": config.node_name}, others=True)
     say(f"node {config.node_name} deleted")
     if config.master:
-        say(advice_after_master(config, config.node_name))
+        say(key_rotation_advice(config, config.node_name))
     deletion.delete_after_leaving(config, doomed, say)
 
 
 def drain(config: Config, say: Say) -> None:
     """Cordon this node and evict its pods, except those that belong to the node. Raises Refusal if a pod does not
     terminate."""
-    with failing_as("cannot cordon the node"):
+    with translate_api_errors("cannot cordon the node"):
         try:
-            with_master(config, lambda http: cordon(http, config.node_name))
+            send_to_master(config, lambda http: cordon(http, config.node_name))
         except NotFound:
             return  # the Node is already deleted, so it has no pods here
-    pods = evictable(config)
+    pods = evictable_pods(config)
     uids = {pod["metadata"]["uid"] for pod in pods}  # as for kubectl, pods that come back do not count
     grace = max((pod["spec"].get("terminationGracePeriodSeconds", 0) for pod in pods), default=0)
     deadline = Deadline(DRAIN_SECONDS_MAX + grace)
 
     def pending() -> str:
-        remaining = [pod["metadata"] for pod in evictable(config) if pod["metadata"]["uid"] in uids]
+        remaining = [pod["metadata"] for pod in evictable_pods(config) if pod["metadata"]["uid"] in uids]
         deadline.progress(len(remaining))
         return "; ".join(request_eviction(config, meta) for meta in remaining)
 
@@ -140,14 +140,14 @@ def request_eviction(config: Config, meta: dict[str, Any]) -> str:
     namespace, name = meta["namespace"], meta["name"]
     try:
         if "deletionTimestamp" not in meta:
-            with_master(config, lambda http: evict(http, namespace, name, DRAIN))
+            send_to_master(config, lambda http: evict(http, namespace, name, DRAIN))
     except ApiError as error:
         return f"{namespace}/{name}: {error.message}"
     return f"{namespace}/{name} is terminating"
 
 
-def evictable(config: Config) -> list[dict[str, Any]]:
-    with failing_as("cannot list the pods"):
+def evictable_pods(config: Config) -> list[dict[str, Any]]:
+    with translate_api_errors("cannot list the pods"):
         pods = call(config, "GET", f"/api/v1/pods?fieldSelector=spec.nodeName%3D{config.node_name}")["items"]
     return [pod for pod in pods if verdict(pod, DRAIN).remove and not has_ended(pod)]
 
@@ -155,15 +155,15 @@ def evictable(config: Config) -> list[dict[str, Any]]:
 def original_address(config: Config) -> str:
     """The address of another live host with this host's name; "" if there is none, or no master responds."""
     from knarr.agent.node.duplicate import foreign_address
-    from knarr.apiserver.routes.join import renewed
+    from knarr.apiserver.routes.join import is_lease_current
 
     try:
-        node, lease = (found(config, path + config.node_name, others=True) for path in (NODES, LEASES))
+        node, lease = (get_object(config, path + config.node_name, others=True) for path in (NODES, LEASES))
     except (ApiError, Refusal):
         return ""
     # A copy that has never started still has the original's address in its settings.
     other = foreign_address(node, config.node_ip if address.is_local(config.node_ip) else "")
-    return other if renewed(lease) else ""
+    return other if is_lease_current(lease) else ""
 
 
 def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
@@ -178,16 +178,16 @@ def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
             raise Refusal(f"this host is {config.node_name}, and does not have the address {own}", "check the command")
         config = dataclasses.replace(config, node_ip=own)
     config = startup.with_current_address(config, say) if config.master else config
-    lifecycle.end_servers(config, say)
+    lifecycle.stop_servers(config, say)
     record = group_record.read(config)  # the server has written it once more
     if config.master:
         ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
         by_name = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}
         if record is not None:
             group_record.write(config, dataclasses.replace(record, masters=record.masters | by_name))
-        remember(config, list(by_name.values()))
+        save_addresses(config, list(by_name.values()))
     else:  # a node does not know the masters by name; they usually share one port
-        known_ports = dict.fromkeys(each.rpartition(":")[2] for each in known(config))
-        listed = remember(config, [f"{bracketed(ip)}:{port}" for ip in moved.values() for port in known_ports])
+        known_ports = dict.fromkeys(each.rpartition(":")[2] for each in known_addresses(config))
+        listed = save_addresses(config, [f"{bracketed(ip)}:{port}" for ip in moved.values() for port in known_ports])
         config = dataclasses.replace(config, join=listed[0])
     lifecycle.up_detached(startup.with_current_address(config, say), say)

@@ -23,18 +23,20 @@ def recover(config: Config, say: Say) -> None:
     if config.store:
         raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
     check_key_file(config)  # the running server may have the last copy of the key
-    record, peer_list = group_record.read(config), peers.fellow_masters(config)
-    found = peers.ask(config, peer_list)
-    refuse_needless(config, record, peer_list, found)
+    record, peer_list = group_record.read(config), peers.peer_addresses(config)
+    found = peers.probe(config, peer_list)
+    require_lost_quorum(config, record, peer_list, found)
     master_status.refuse_unverified(config, peer_list, found)
-    if not peer_list and any(each.ready for each in peers.ask(config, [masters.own_address(config)])):
+    if not peer_list and any(each.ready for each in peers.probe(config, [masters.own_address(config)])):
         say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
         return
     if not store_guard.has_data(config):
-        raise Refusal(f"{config.paths.store} has no data to recover", store_guard.cure(config))
-    lifecycle.end_servers(config, say)
-    is_whole = store_guard.is_rescued(config) or store_guard.stored_problem(config) is None
-    group = group_record.successor(refound(config), record.latest if record else None, *(each.group for each in found))
+        raise Refusal(f"{config.paths.store} has no data to recover", store_guard.repair_hint(config))
+    lifecycle.stop_servers(config, say)
+    is_whole = store_guard.is_rescued(config) or store_guard.data_problem(config) is None
+    group = group_record.successor(
+        recover_store(config), record.latest if record else None, *(each.group for each in found)
+    )
     config.paths.invitation.unlink(missing_ok=True)
     begin_group(config, group, [*peer_list, *(record.former if record else ())])
     say(f"{config.node_name} is now the only master, of {group}")
@@ -47,26 +49,32 @@ def recover(config: Config, say: Say) -> None:
     lifecycle.up_detached(config, say)
 
 
-def refuse_needless(config: Config, record: Record | None, peer_list: list[str], found: list[Peer]) -> None:
+def require_lost_quorum(config: Config, record: Record | None, peer_list: list[str], found: list[Peer]) -> None:
     """Raises Refusal if the cluster works or can work, or if another master has more of its data."""
     current = [each for each in found if record is None or record.group.admits(each.group)]
     problem = store_guard.local_problem(config)
     if working := next((each for each in current if each.ready), None):
         is_outdated = problem is not None or (record is not None and peers.latest_after(record, current) is not None)
-        hint = store_guard.REPLACE if is_outdated else "nothing needs to be recovered; `knarr status` checks this host"
+        hint = (
+            store_guard.REPLACE_HINT
+            if is_outdated
+            else "nothing needs to be recovered; `knarr status` checks this host"
+        )
         raise Refusal(f"the cluster works: the master at {working.address} has a leader", hint)
     is_majority = 2 * (len(current) + 1) > len(peer_list) + 1
-    if current and is_majority and store_guard.stored_problem(config) is None:
+    if current and is_majority and store_guard.data_problem(config) is None:
         addresses = ", ".join(each.address for each in current)
         hint = "start this master with `knarr up`, and check that the masters reach each other"
         raise Refusal(f"this master and {addresses} are a majority, so nothing needs to be recovered", hint)
     for peer in current:
-        if problem is not None or (record is not None and applied_at(config, peer) > applied_here(config, record)):
+        if problem is not None or (
+            record is not None and peer_applied_index(config, peer) > own_applied_index(config, record)
+        ):
             message = f"the master at {peer.address} has more of the cluster's data than this one"
             raise Refusal(message, "run `knarr recover --force-new-cluster` there")
 
 
-def applied_at(config: Config, peer: Peer) -> int:
+def peer_applied_index(config: Config, peer: Peer) -> int:
     """The last entry that a master has applied; 0 if it does not respond."""
     try:
         return int(call_at(config, peer.address, "GET", MEMBERS)["standing"].get("applied", 0))
@@ -74,12 +82,12 @@ def applied_at(config: Config, peer: Peer) -> int:
         return 0
 
 
-def applied_here(config: Config, record: Record) -> int:
+def own_applied_index(config: Config, record: Record) -> int:
     """The last entry that this master has applied; 0 if its store has lost data."""
-    return 0 if store_guard.stored_problem(config) else record.applied
+    return 0 if store_guard.data_problem(config) else record.applied
 
 
-def refound(config: Config) -> str:
+def recover_store(config: Config) -> str:
     """Make the store a new group, and return its id. Raises Refusal, OSError."""
     from knarr import _core
 
@@ -108,7 +116,7 @@ def begin_group(config: Config, group: group_record.Group, former: list[str]) ->
     """Record that this master's store is the first member of a new group. former: the addresses of masters that must
     stop if they return. Raises OSError."""
     own = masters.own_address(config)
-    others = tuple(each for each in dict.fromkeys(former) if each != own)[: masters.KNOWN_MAX]
+    others = tuple(each for each in dict.fromkeys(former) if each != own)[: masters.ADDRESSES_MAX]
     group_record.write_label(config.paths.store, group)
     group_record.write(config, Record(group, member=1, masters={config.node_name: own}, former=others))
     config.paths.masters.unlink(missing_ok=True)

@@ -19,14 +19,14 @@ from knarr.cluster.config import Config, settle, with_defaults
 from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.join_request import (
     RESPONSE_SECONDS_MAX,
-    Cluster,
-    ask_master,
-    ask_node,
-    authority_with,
+    JoinTarget,
     cluster_settings,
+    fetch_pinned_ca,
+    find_ca,
     inherit_security,
+    join_as_master,
+    join_as_node,
     save,
-    trusted,
 )
 from knarr.cluster.hosts.membership import original_address
 from knarr.cluster.pki import rotation_state
@@ -35,61 +35,61 @@ from knarr.cluster.pki.key_file import key_file_problem
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings.declarations import SECURITY
 from knarr.cluster.settings.security import with_files_read
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import STOP_SECONDS_MAX, role_of, supervisor_of
 from knarr.cluster.waiting import Say
 
-FOR_MASTERS = (
+MASTER_FIELDS = (
     *("kubeconfig", "tls_san", "control_plane_only", "scheduler_config", "encryption_provider_config"),
     *(each.field for each in SECURITY),
     *(each.name for each in dataclasses.fields(Config) if each.name.startswith(("store", "snapshot_", "audit_"))),
 )
 
 
-def rejoin(known: Config, cluster: Cluster, master: bool, given: Mapping[str, Any], say: Say) -> None:
+def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str, Any], say: Say) -> None:
     """Raises Refusal if the host belongs to another cluster, or works in another role or under another name."""
     try:
-        authority = trusted(cluster.url, cluster.ca_hash)
+        authority = fetch_pinned_ca(cluster.url, cluster.ca_hash)
     except Refusal:
-        if not authority_with(trusted_before(known), cluster.ca_hash) or local_reason(known):
+        if not find_ca(saved_ca_bundle(known), cluster.ca_hash) or local_failure(known):
             raise
         authority = ""  # a provisioning script repeats its command, and that master may be gone
     if authority:
         require_same_cluster(known, cluster, authority)
         if reason := reason_to_replace(known, cluster, authority, given):
-            replace(known, cluster, authority, master, given, reason, say)
+            replace_identity(known, cluster, authority, master, given, reason, say)
             return
     if known.master != master:
         hint = "add --master" if known.master else "leave out --master; see docs/cluster.md to change its role"
         raise Refusal(f"this host has already joined as a {known.role}", hint)
     if not master:
-        introduce(known, cluster, authority, say)
+        add_known_master(known, cluster, authority, say)
     try:
-        lifecycle.up_detached(startup.configure(startup.Requested(known.data_dir, dict(given), {}), say), say)
+        lifecycle.up_detached(startup.configure(startup.RequestedSettings(known.data_dir, dict(given), {}), say), say)
     except Refusal:
         # The other masters find a rollback only when this one runs.
-        if not (authority and master and (reason := store_reason(known))):
+        if not (authority and master and (reason := store_failure(known))):
             raise
-        replace(known, cluster, authority, master, given, reason, say)
+        replace_identity(known, cluster, authority, master, given, reason, say)
 
 
-def require_same_cluster(known: Config, cluster: Cluster, authority: str) -> None:
+def require_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> None:
     """Raises Refusal."""
     if is_same_cluster(known, cluster, authority):
         return
     hint = "check that this is the right host and command, or name another directory with --data-dir"
-    if not trusted_before(known):
+    if not saved_ca_bundle(known):
         hint = f"if it is this host's cluster after all, copy pki/ca.crt from a master. Otherwise {hint}"
-    elif rotation_state.own(known.paths.pki) is not None:
+    elif rotation_state.read_local(known.paths.pki) is not None:
         hint = f"if the command or a restored snapshot is older than the present CA, see docs/keys.md. Or {hint}"
     raise Refusal(f"{known.data_dir} belongs to another cluster", hint)
 
 
-def is_same_cluster(known: Config, cluster: Cluster, authority: str) -> bool:
-    if not (bundle := trusted_before(known)):  # Without a CA, only the group identifies the cluster.
-        record, named = group_record.read(known), peers.ask(known, [cluster.address], authority.encode())
+def is_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> bool:
+    if not (bundle := saved_ca_bundle(known)):  # Without a CA, only the group identifies the cluster.
+        record, named = group_record.read(known), peers.probe(known, [cluster.address], authority.encode())
         return record is None or all(record.group.admits(each.group) for each in named)
-    if authority_with(bundle, cluster.ca_hash):
+    if find_ca(bundle, cluster.ca_hash):
         return True
     try:  # the server's chain leads back to every CA that its cluster had lately
         connection = Connection((cluster.url,), bundle.encode())
@@ -99,7 +99,7 @@ def is_same_cluster(known: Config, cluster: Cluster, authority: str) -> bool:
     return True
 
 
-def trusted_before(known: Config) -> str:
+def saved_ca_bundle(known: Config) -> str:
     """This host's CAs (PEM), from their file or else from its kubeconfig; "" if both are lost."""
     from cryptography.x509 import load_pem_x509_certificates
 
@@ -111,29 +111,29 @@ def trusted_before(known: Config) -> str:
     return ""
 
 
-def local_reason(known: Config) -> str:
+def local_failure(known: Config) -> str:
     """Why this host's own files keep it from starting; "" if they do not."""
     problem = key_file_problem(known) or store_guard.local_problem(known) or certificate_problem(known)
     return problem.message if problem else ""
 
 
-def store_reason(known: Config) -> str:
+def store_failure(known: Config) -> str:
     """Why this master's store cannot be used; "" if it can."""
-    if any(each.ready for each in peers.ask(known, [masters.own_address(known)])):
+    if any(each.ready for each in peers.probe(known, [masters.own_address(known)])):
         return ""
-    lifecycle.end_servers(known, lambda _text: None)  # a server that keeps refusing to start locks the store
-    problem = store_guard.stored_problem(known)
+    lifecycle.stop_servers(known, lambda _text: None)  # a server that keeps refusing to start locks the store
+    problem = store_guard.data_problem(known)
     return problem.message if problem else ""
 
 
-def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Mapping[str, Any]) -> str:
+def reason_to_replace(known: Config, cluster: JoinTarget, authority: str, given: Mapping[str, Any]) -> str:
     """Why this host needs a new store or new certificates; "" if it does not. Raises Refusal."""
     record = group_record.read(known)
-    theirs = next((each.group for each in peers.ask(known, [cluster.address], authority.encode())), None)
+    theirs = next((each.group for each in peers.probe(known, [cluster.address], authority.encode())), None)
     if known.master and record and theirs and record.group.succeeds(theirs) and not record.removed:
         message = f"the master at {cluster.address} belongs to {theirs}, which this host's has succeeded"
         raise Refusal(message, "that master has to join this one, not the other way round; see docs/recovery.md")
-    if reason := local_reason(known):
+    if reason := local_failure(known):
         return reason
     try:
         listed = call_at(known, cluster.address, "GET", MEMBERS if known.master else "/version")
@@ -148,27 +148,29 @@ def reason_to_replace(known: Config, cluster: Cluster, authority: str, given: Ma
     if record and theirs and theirs.id != record.group.id:
         return f"the cluster continues as {theirs}"
     if listed and not known.store and all(each["name"] != known.node_name for each in listed["members"]):
-        return store_guard.removed().message
-    return store_reason(known)
+        return store_guard.removed_error().message
+    return store_failure(known)
 
 
-def introduce(known: Config, cluster: Cluster, authority: str, say: Say) -> None:
+def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Say) -> None:
     """Add the named master to a node's list, in case all masters that it knows are lost. Raises Refusal, OSError."""
-    is_new = cluster.address not in masters.known(known) and (bool(authority) or cluster.address != known.join)
+    is_new = cluster.address not in masters.known_addresses(known) and (
+        bool(authority) or cluster.address != known.join
+    )
     if follow_group(known, cluster, authority, say) or is_new:
-        masters.remember(known, [cluster.address])
+        masters.save_addresses(known, [cluster.address])
         if supervisor_of(known) is not None and (agent := role_of(known, "agent")) is not None:
             agent.end(STOP_SECONDS_MAX["agent"])  # its successor reads the list, and finds the pods
 
 
-def follow_group(known: Config, cluster: Cluster, authority: str, say: Say) -> bool:
+def follow_group(known: Config, cluster: JoinTarget, authority: str, say: Say) -> bool:
     """Let a node use the named master although its group does not succeed the recorded one. That happens after a
     restore under a wrong clock, or by an earlier release. Returns whether the record has changed. Raises Refusal."""
     record = group_record.read(known)
-    named = peers.ask(known, [cluster.address], authority.encode()) if authority else []
+    named = peers.probe(known, [cluster.address], authority.encode()) if authority else []
     if record is None or not named or record.group.admits(named[0].group):
         return False
-    for peer in peers.ask(known, masters.known(known)):
+    for peer in peers.probe(known, masters.known_addresses(known)):
         if record.group.admits(peer.group):
             message = f"the master at {cluster.address} is not part of this node's {record.group}"
             raise Refusal(message, f"use the command that the master at {peer.address} prints")
@@ -180,8 +182,8 @@ def follow_group(known: Config, cluster: Cluster, authority: str, say: Say) -> b
     return True
 
 
-def replace(
-    known: Config, cluster: Cluster, authority: str, master: bool, given: Mapping[str, Any], reason: str, say: Say
+def replace_identity(
+    known: Config, cluster: JoinTarget, authority: str, master: bool, given: Mapping[str, Any], reason: str, say: Say
 ) -> None:
     """Join anew, then start. Nothing is replaced before the cluster has accepted this host. Raises Refusal."""
     if known.master and not master and given.get("master") is not False:
@@ -189,14 +191,14 @@ def replace(
         raise Refusal("this host is a master, and this command is for nodes", hint)
     say(f"joining anew, because {reason}")
     config = startup.with_current_address(new_settings(known, cluster, master, given), say)
-    lifecycle.end_servers(known, say)  # the cluster does not replace a host that is alive
+    lifecycle.stop_servers(known, say)  # the cluster does not replace a host that is alive
     if master:
         security = cluster_settings(cluster.url, authority, cluster.token, say).get("security", {})
-        config = with_files_read(settle_from(config, inherit_security(config, security)), say)
-        files = ask_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
+        config = with_files_read(apply_settings(config, inherit_security(config, security)), say)
+        files = join_as_master(config, cluster.url, authority, cluster.token, given, say, replaces=True)
     else:
-        files = ask_node(config, cluster.url, authority, cluster.token, given, say)
-    config = settle_from(config, files.settings)
+        files = join_as_node(config, cluster.url, authority, cluster.token, given, say)
+    config = apply_settings(config, files.settings)
     if aside := store_replacement.set_aside(config):
         say(f"{'the store and keys' if known.master else 'the keys'} that were here are kept in {aside}")
     known.paths.masters.unlink(missing_ok=True)
@@ -205,14 +207,14 @@ def replace(
     lifecycle.up_detached(config, say)
 
 
-def new_settings(known: Config, cluster: Cluster, master: bool, given: Mapping[str, Any]) -> Config:
+def new_settings(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str, Any]) -> Config:
     """This host's settings in its new role. Raises Refusal."""
     config = settle(known.data_dir, given)
     lost = [each.field for each in SECURITY if each.key.endswith(("-config", "-file")) and is_lost(config, each.field)]
-    config = with_defaults(config, lost if master else FOR_MASTERS)  # a master inherits the lost files again
+    config = with_defaults(config, lost if master else MASTER_FIELDS)  # a master inherits the lost files again
     config = dataclasses.replace(config, role="master" if master else "node", join=cluster.address)
     lifecycle.refuse_abandoning_pods(config)
-    return checked(config)
+    return validate(config)
 
 
 def is_lost(config: Config, field: str) -> bool:
@@ -220,6 +222,6 @@ def is_lost(config: Config, field: str) -> bool:
     return bool(path) and path.startswith(str(config.paths.pki)) and not os.path.exists(path)
 
 
-def settle_from(config: Config, values: Mapping[str, Any]) -> Config:
+def apply_settings(config: Config, values: Mapping[str, Any]) -> Config:
     changes: dict[str, Any] = {name: tuple(each) if isinstance(each, list) else each for name, each in values.items()}
-    return checked(dataclasses.replace(config, **changes))
+    return validate(dataclasses.replace(config, **changes))

@@ -21,8 +21,8 @@ from knarr.cluster.config import (
     Config,
     is_given,
     load,
-    remembered,
-    resolved,
+    resolve_data_dir,
+    saved_settings,
     settle,
     with_defaults,
     write_private,
@@ -30,13 +30,13 @@ from knarr.cluster.config import (
 from knarr.cluster.hosts import store_replacement
 from knarr.cluster.hosts.recovery import begin_group
 from knarr.cluster.pki.key_file import check_directory
-from knarr.cluster.pki.prepare import make_data_dir, undo
+from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security, store_settings
 from knarr.cluster.settings.declarations import SECURITY
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.settings.validation import validate
 from knarr.cluster.status import master_status
-from knarr.cluster.supervision.processes import locked, role_of
+from knarr.cluster.supervision.processes import role_of, try_lock
 from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time
@@ -50,8 +50,8 @@ def restore_snapshot(
     data_dir: str | None, file: Path, given: Mapping[str, Any], say: Say, identities: Sequence[bytes] = ()
 ) -> None:
     """Restore a snapshot into a data directory. An interrupted call can be repeated. Raises Refusal, OSError."""
-    directory = resolved(data_dir)
-    before = load(directory) if remembered(directory) else None
+    directory = resolve_data_dir(data_dir)
+    before = load(directory) if saved_settings(directory) else None
     if before is not None and not before.master:
         raise Refusal("this host is a node, and a snapshot is restored on a master", "run it on a master")
     if given.get("store"):
@@ -65,17 +65,17 @@ def restore_snapshot(
     make_data_dir(paths)
     fresh = not any(paths.data_dir.iterdir())
     make_directory(paths.pki, 0o700)  # first, because it marks the directory as a cluster's
-    lock, scratch = locked(config), paths.run / "restored"
+    lock, scratch = try_lock(config), paths.run / "restored"
     try:
         if lock is None or role_of(config, "server") is not None:
             raise Refusal(f"the master in {directory} is running", "first stop all masters with `knarr down`")
-        former = peers.fellow_masters(before) if before else []
-        found = refuse_beside_working_masters(config, before is not None, contents, former, say)
+        former = peers.peer_addresses(before) if before else []
+        found = require_stopped_masters(config, before is not None, contents, former, say)
         record, known = group_record.read(before or config), contents.about.get("masters", [])
         if not any(each.ready for each in found):  # If the old cluster still works, this host becomes a separate copy.
             former = [*former, *known]
         new_id = unpack(config, file, identities, contents, scratch)
-        earlier = (group_record.group_in(contents.about.get("group")), record.latest if record else None)
+        earlier = (group_record.parse_group(contents.about.get("group")), record.latest if record else None)
         group = group_record.successor(new_id, *earlier, *(each.group for each in found))
         if aside := store_replacement.set_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
@@ -88,7 +88,7 @@ def restore_snapshot(
         security.with_files_read(config, say).save()
     except BaseException:
         if fresh:
-            undo(paths, there)
+            remove_partial_cluster(paths, there)
         raise
     finally:
         if lock is not None:
@@ -103,14 +103,14 @@ def restore_snapshot(
     say(f"the cluster of {taken} is in {directory}: start it with `knarr up`")
 
 
-def refuse_beside_working_masters(
+def require_stopped_masters(
     config: Config, in_place: bool, contents: Contents, fellows: list[str], say: Say
 ) -> list[peers.Peer]:
     """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
     them. A restore on an unknown host only makes a separate copy of the cluster."""
     own, saved = masters.own_address(config), contents.about.get("masters", [])
-    found = peers.ask(config, fellows)
-    found += peers.ask(config, [each for each in saved if each not in (own, *fellows)], contents.files["pki/ca.crt"])
+    found = peers.probe(config, fellows)
+    found += peers.probe(config, [each for each in saved if each not in (own, *fellows)], contents.files["pki/ca.crt"])
     if working := ", ".join(each.address for each in found if each.ready):
         if in_place or own in saved:
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"
@@ -140,6 +140,6 @@ def restored_settings(directory: str, contents: Contents, given: Mapping[str, An
     saved = json.loads(contents.files.get(SECURITY_SETTINGS, b"{}"))
     saved = {key: value for key, value in saved.items() if key not in own}
     bare = settle(directory, {name: value for name, value in values.items() if name not in own.values()})
-    inherited, files = security.inherited(with_defaults(bare, [each.field for each in SECURITY]), saved)
-    config = with_defaults(settle(directory, values | inherited), store_settings.EXTERNAL)
-    return checked(config), files | {name: contents.files[name] for name in KEYS}
+    inherited, files = security.inherit(with_defaults(bare, [each.field for each in SECURITY]), saved)
+    config = with_defaults(settle(directory, values | inherited), store_settings.ETCD_FIELDS)
+    return validate(config), files | {name: contents.files[name] for name in KEYS}

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from knarr.client.errors import NotFound
-from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.node_settings import duration_seconds
@@ -24,8 +24,8 @@ from knarr.kits.text.timestamps import format_time, parse_time
 
 SECRETS = "/api/v1/namespaces/kube-system/secrets"
 SECRET_TYPE = "bootstrap.kubernetes.io/token"
-ON_A_MASTER = "run it on a master that works; see `knarr status`"
-MASTERS = "system:bootstrappers:knarr:masters"
+MASTER_HINT = "run it on a master that works; see `knarr status`"
+MASTER_TOKEN_GROUP = "system:bootstrappers:knarr:masters"
 TOKEN = re.compile(r"([a-z0-9]{6})\.([a-z0-9]{16})")
 LETTERS = string.ascii_lowercase + string.digits
 
@@ -48,7 +48,7 @@ class Token:
 
 def create(config: Config, master: bool, seconds: float) -> Token:
     """Create a token that is valid for this time; 0: until it is deleted. Raises Refusal."""
-    for each in listed(config):
+    for each in list_tokens(config):
         if (each.seconds_left() or 1) <= 0:
             delete(config, each.id)
     id, secret = (("".join(secrets.choice(LETTERS) for _ in range(length))) for length in (6, 16))
@@ -63,23 +63,23 @@ def create(config: Config, master: bool, seconds: float) -> Token:
         expires = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(seconds=seconds)
         data["expiration"] = format_time(expires)
     if master:
-        data["auth-extra-groups"] = MASTERS
+        data["auth-extra-groups"] = MASTER_TOKEN_GROUP
     metadata = {"name": f"bootstrap-token-{id}", "namespace": "kube-system"}
     body = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "type": SECRET_TYPE, "stringData": data}
-    with failing_as("cannot create the token", ON_A_MASTER):
+    with translate_api_errors("cannot create the token", MASTER_HINT):
         call(config, "POST", SECRETS, body)
     return Token(f"{id}.{secret}", master, expires)
 
 
-def listed(config: Config) -> list[Token]:
+def list_tokens(config: Config) -> list[Token]:
     """All tokens, including expired ones. Raises Refusal."""
     path = f"{SECRETS}?fieldSelector=type%3D{SECRET_TYPE.replace('/', '%2F')}"
-    with failing_as("cannot list the tokens", ON_A_MASTER):
+    with translate_api_errors("cannot list the tokens", MASTER_HINT):
         items = call(config, "GET", path)["items"]
-    return [found for item in items if (found := read(item)) is not None]
+    return [found for item in items if (found := parse_secret(item)) is not None]
 
 
-def read(secret: dict[str, Any]) -> Token | None:
+def parse_secret(secret: dict[str, Any]) -> Token | None:
     """Parse a Secret as a token; None if it is not one."""
     try:
         values = {key: base64.b64decode(value).decode() for key, value in (secret.get("data") or {}).items()}
@@ -89,7 +89,7 @@ def read(secret: dict[str, Any]) -> Token | None:
         return None
     text = f"{values.get('token-id')}.{values.get('token-secret')}"
     groups = values.get("auth-extra-groups", "").split(",")
-    return Token(text, MASTERS in groups, expires) if TOKEN.fullmatch(text) else None
+    return Token(text, MASTER_TOKEN_GROUP in groups, expires) if TOKEN.fullmatch(text) else None
 
 
 def delete(config: Config, token: str) -> None:
@@ -97,14 +97,14 @@ def delete(config: Config, token: str) -> None:
     id = token.partition(".")[0]
     if not re.fullmatch(r"[a-z0-9]{6}", id):
         raise Refusal(f"{token!r} is not a token", "see `knarr token list`")
-    with failing_as(f"cannot delete the token {id}", ON_A_MASTER):
+    with translate_api_errors(f"cannot delete the token {id}", MASTER_HINT):
         try:
             call(config, "DELETE", f"{SECRETS}/bootstrap-token-{id}")
         except NotFound:
             raise Refusal(f"there is no token {id}", "see `knarr token list`") from None
 
 
-def seconds_of(text: str) -> float:
+def parse_ttl(text: str) -> float:
     """Parse a duration in Go's format: 24h, 1h30m, 90s; 0 for unlimited. Raises Refusal."""
     seconds = duration_seconds(text)
     if seconds is None:
@@ -115,7 +115,7 @@ def seconds_of(text: str) -> float:
     return seconds
 
 
-def server(config: Config) -> str:
+def join_url(config: Config) -> str:
     """The URL for joining hosts: the load balancer in front of the masters, if there is one."""
     endpoint = config.control_plane_endpoint
     return f"https://{endpoint}" if endpoint else config.server_url
@@ -131,4 +131,4 @@ def ca_hash(config: Config) -> str:
 def join_command(config: Config, token: Token) -> str:
     """The command to run on the joining host."""
     master = " --master" if token.master else ""
-    return f"knarr join --server {server(config)} --token {token.text} --ca-hash {ca_hash(config)}{master}"
+    return f"knarr join --server {join_url(config)} --token {token.text} --ca-hash {ca_hash(config)}{master}"

@@ -17,7 +17,7 @@ from cryptography.x509.oid import NameOID
 
 from knarr.cluster.config import write_private
 from knarr.cluster.pki import raft_ca
-from knarr.cluster.pki.repair_hints import for_file
+from knarr.cluster.pki.repair_hints import repair_hint
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import CLOCK_SKEW, certificate_of, pem_of
 
@@ -26,7 +26,7 @@ P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 
 @dataclass(frozen=True, slots=True)
-class Derived:
+class DerivedAuthority:
     """A CA that lasts as long as the cluster's. Each master signs its own copy of the certificate; the copies have the
     same name and key, and so trust the same certificates."""
 
@@ -70,7 +70,7 @@ def covers(one: x509.Certificate, other: x509.Certificate) -> bool:
     return is_as_long and one.public_key() == other.public_key()
 
 
-def extended(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
+def extend_validity(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x509.Certificate:
     """A CA with the same name and key that is also valid now. All that the earlier one signed stays valid."""
     now = datetime.datetime.now(datetime.UTC)
     if authority.not_valid_before_utc <= now < authority.not_valid_after_utc:
@@ -82,8 +82,8 @@ def extended(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> x5
 
 
 # Masters of all versions must arrive at the same derived CAs, so their names and labels never change.
-RAFT = Derived(raft_ca.AUTHORITY, "knarr-raft", b"knarr raft ca 1")
-FRONT_PROXY = Derived("front-proxy-ca", "front-proxy-ca", b"knarr front proxy ca 1")
+RAFT = DerivedAuthority(raft_ca.AUTHORITY, "knarr-raft", b"knarr raft ca 1")
+FRONT_PROXY = DerivedAuthority("front-proxy-ca", "front-proxy-ca", b"knarr front proxy ca 1")
 
 
 def derived_bytes(authority_key: ec.EllipticCurvePrivateKey, label: bytes, length: int) -> bytes:
@@ -146,7 +146,7 @@ def read_certificate(path: Path) -> x509.Certificate:
     try:
         return x509.load_pem_x509_certificate(_content(path))
     except ValueError:
-        raise Refusal(f"{path} is damaged: it contains no certificate", for_file(path)) from None
+        raise Refusal(f"{path} is damaged: it contains no certificate", repair_hint(path)) from None
 
 
 def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
@@ -155,7 +155,7 @@ def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
     except (ValueError, TypeError, UnsupportedAlgorithm):
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise Refusal(f"{path} is damaged: it contains no ECDSA key", for_file(path))
+        raise Refusal(f"{path} is damaged: it contains no ECDSA key", repair_hint(path))
     return key
 
 
@@ -163,4 +163,4 @@ def _content(path: Path) -> bytes:
     try:
         return path.read_bytes()
     except FileNotFoundError:
-        raise Refusal(f"{path} is missing", for_file(path)) from None
+        raise Refusal(f"{path} is missing", repair_hint(path)) from None

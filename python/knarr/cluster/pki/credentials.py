@@ -12,8 +12,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from knarr.cluster.config import Config
 from knarr.cluster.pki import keyring, rotation_state
 from knarr.cluster.pki.authorities import read_certificate, read_key
-from knarr.cluster.pki.repair_hints import RENEW, for_file
-from knarr.cluster.refusal import JOIN_AGAIN, Refusal, refused_by_machine
+from knarr.cluster.pki.repair_hints import RENEW, repair_hint
+from knarr.cluster.refusal import JOIN_AGAIN, Refusal, os_error_refusal
 from knarr.kits.crypto.certificates import authority_of, is_issued_by
 
 NODE_FILES = ("agent", "kubelet", "proxy")
@@ -23,12 +23,12 @@ MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "
 def certificate_problem(config: Config) -> Refusal | None:
     """A problem that a start cannot repair: in a node's certificates or keys, or in a master's CA or token key. That
     includes dates that do not fit the clock."""
-    return _found(_check_master if config.master else _check_node, config)
+    return _run_check(_check_master if config.master else _check_node, config)
 
 
 def renewable_problem(config: Config) -> Refusal | None:
     """A problem that a start or `knarr certs renew` repairs, on a master whose CA is intact."""
-    return _found(_check_renewable, config) if config.master else None
+    return _run_check(_check_renewable, config) if config.master else None
 
 
 def check_node_files(config: Config) -> None:
@@ -36,7 +36,7 @@ def check_node_files(config: Config) -> None:
     pki = config.paths.pki
     trusted = x509.load_pem_x509_certificates(bundle(pki).encode())
     for name in NODE_FILES:
-        certificate = _pair(pki, name)
+        certificate = _read_key_pair(pki, name)
         if not any(is_issued_by(certificate, each) for each in trusted):
             raise Refusal(f"{pki / name}.crt is not from a CA in {pki / 'ca.crt'}", JOIN_AGAIN)
 
@@ -47,7 +47,7 @@ def signing_authority(pki: Path) -> tuple[x509.Certificate, ec.EllipticCurvePriv
     try:
         return authority_of(trusted, key), key
     except ValueError:
-        raise Refusal(f"{pki / 'ca.key'} is not the key of {pki / 'ca.crt'}", for_file(pki / "ca.key")) from None
+        raise Refusal(f"{pki / 'ca.key'} is not the key of {pki / 'ca.crt'}", repair_hint(pki / "ca.key")) from None
 
 
 def check_dates(path: Path, certificate: x509.Certificate, cure: str) -> None:
@@ -63,13 +63,13 @@ def check_dates(path: Path, certificate: x509.Certificate, cure: str) -> None:
     raise Refusal(message, f"set the clock if it is wrong; otherwise {cure}")
 
 
-def _found(check: Callable[[Config], None], config: Config) -> Refusal | None:
+def _run_check(check: Callable[[Config], None], config: Config) -> Refusal | None:
     try:
         check(config)
     except Refusal as refusal:
         return refusal
     except OSError as cause:
-        return refused_by_machine(cause, config.paths.pki)
+        return os_error_refusal(cause, config.paths.pki)
     return None
 
 
@@ -92,7 +92,7 @@ def _check_renewable(config: Config) -> None:
         read_certificate(pki / "ca.crt")
         for name in MASTER_FILES:
             if name != "raft" or (pki / "raft-ca.crt").exists():  # a server of an earlier release may still run
-                _pair(pki, name)
+                _read_key_pair(pki, name)
     except Refusal as refusal:
         raise Refusal(refusal.message, RENEW) from None
     for name in ("apiserver", "admin"):
@@ -104,21 +104,21 @@ def _check_renewable(config: Config) -> None:
 
 def bundle(pki: Path) -> str:
     """The trusted CAs (PEM). After a rotation, a start writes them again from its state."""
-    if (state := rotation_state.own(pki)) is not None:
+    if (state := rotation_state.read_local(pki)) is not None:
         return keyring.bundle_of(pki, state)
     read_certificate(pki / "ca.crt")
     text = (pki / "ca.crt").read_text(errors="replace")
     try:
         x509.load_pem_x509_certificates(text.encode())
     except ValueError:
-        raise Refusal(f"{pki / 'ca.crt'} is damaged", for_file(pki / "ca.crt")) from None
+        raise Refusal(f"{pki / 'ca.crt'} is damaged", repair_hint(pki / "ca.crt")) from None
     return text
 
 
-def _pair(pki: Path, name: str) -> x509.Certificate:
+def _read_key_pair(pki: Path, name: str) -> x509.Certificate:
     """Read a certificate, and check that its key matches. Raises Refusal."""
     path, key = pki / f"{name}.crt", pki / f"{name}.key"
     certificate = read_certificate(path)
     if certificate.public_key() != read_key(key).public_key():
-        raise Refusal(f"{key} is not the key of {path}", for_file(key))
+        raise Refusal(f"{key} is not the key of {path}", repair_hint(key))
     return certificate

@@ -27,11 +27,11 @@ from cryptography.x509.oid import NameOID
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import credentials, keyring, kubeconfig, raft_ca
-from knarr.cluster.pki.authorities import AUTHORITY_DAYS, FRONT_PROXY, RAFT, extended
+from knarr.cluster.pki.authorities import AUTHORITY_DAYS, FRONT_PROXY, RAFT, extend_validity
 from knarr.cluster.pki.authorities import read_certificate as read_certificate
 from knarr.cluster.pki.authorities import read_key as read_key
 from knarr.cluster.pki.authorities import self_signed as self_signed
-from knarr.cluster.pki.repair_hints import RENEW, for_file
+from knarr.cluster.pki.repair_hints import RENEW, repair_hint
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import (
     CLOCK_SKEW,
@@ -48,11 +48,11 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.system.paths import make_directory
 
-JOINED = "joined"  # It holds the NAME:TIME that identifies a master in its certificates.
+JOINED_FILE = "joined"  # It holds the NAME:TIME that identifies a master in its certificates.
 # Other programs verify these certificates, and may know only an earlier CA.
-WITH_CHAIN = ("apiserver", "kubelet", "kubelet-client")
+CHAINED_CERTIFICATES = ("apiserver", "kubelet", "kubelet-client")
 # Entries of a data directory that are written only after the CA and the token key.
-SIGNS_OF_A_CLUSTER = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
+CLUSTER_MARKERS = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
 
 
 def leaves(config: Config) -> list[Leaf]:
@@ -82,13 +82,13 @@ def leaves(config: Config) -> list[Leaf]:
     return [
         Leaf("apiserver", "kube-apiserver", names=tuple(dict.fromkeys(serving))),
         *([member_leaf(config, raft_ca.LEGACY_CERTIFICATE)] if raft_ca.is_migrating(config) else []),
-        *(replace(leaf, host=own_host(config)) for leaf in of_host),
+        *(replace(leaf, host=host_identity(config)) for leaf in of_host),
     ]
 
 
-def own_host(config: Config) -> str:
+def host_identity(config: Config) -> str:
     """The NAME:TIME in a master's certificates; "" if there is none for its current name."""
-    path = config.paths.pki / JOINED
+    path = config.paths.pki / JOINED_FILE
     host = path.read_text(errors="replace") if path.exists() else ""
     name, _, joined = host.rpartition(":")
     return host if name == config.node_name and joined.isdecimal() else ""
@@ -118,11 +118,11 @@ def ensure(config: Config, anew: bool = False) -> None:
         raft_ca.require(config)
     if not raft_ca.is_migrating(config):
         raft_ca.remove_legacy_certificate(config)
-    if not own_host(config):  # a master that did not join is the first, was restored, or was renamed
-        write_private(folder / JOINED, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
+    if not host_identity(config):  # a master that did not join is the first, was restored, or was renamed
+        write_private(folder / JOINED_FILE, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
     for leaf in leaves(config):
         ensure_leaf(folder, leaf, authority, authority_key, anew)
-    for name in WITH_CHAIN if rotation else ():
+    for name in CHAINED_CERTIFICATES if rotation else ():
         keyring.attach_chain(folder / f"{name}.crt", rotation)
     raft_authority, raft_key = RAFT.ensure(
         folder, authority, authority_key, rotation.raft_authorities if rotation else ()
@@ -138,7 +138,7 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
         found, found_key = credentials.signing_authority(folder)
         credentials.check_dates(certificate, found, RENEW)
         return found, found_key
-    refuse_beginning_anew(folder, certificate)
+    require_new_cluster(folder, certificate)
     made_key = make_key()
     now = datetime.datetime.now(datetime.UTC)
     made = self_signed("kubernetes", made_key, now - CLOCK_SKEW, now + datetime.timedelta(days=AUTHORITY_DAYS))
@@ -150,7 +150,7 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
 def extend_authority(folder: Path) -> None:
     """Make a master's CA valid at the present time, as after a first start with a wrong clock. Raises Refusal."""
     authority, key = credentials.signing_authority(folder)
-    if (longer := extended(authority, key)) != authority:
+    if (longer := extend_validity(authority, key)) != authority:
         trusted = x509.load_pem_x509_certificates(credentials.bundle(folder).encode())
         text = "".join(pem_of(longer if each == authority else each) for each in trusted)
         write_private(folder / "ca.crt", text.encode())
@@ -169,10 +169,10 @@ def ensure_front_proxy(
     ensure_leaf(folder, Leaf("front-proxy-client", "front-proxy-client"), issuer, key, anew)
 
 
-def refuse_beginning_anew(folder: Path, missing: Path) -> None:
+def require_new_cluster(folder: Path, missing: Path) -> None:
     """If this host had a cluster, a new CA would invalidate everything that was issued. Raises Refusal."""
-    if any((folder.parent / name).exists() for name in SIGNS_OF_A_CLUSTER):
-        raise Refusal(f"{missing} is missing", for_file(missing))
+    if any((folder.parent / name).exists() for name in CLUSTER_MARKERS):
+        raise Refusal(f"{missing} is missing", repair_hint(missing))
 
 
 def ensure_token_key(folder: Path) -> None:
@@ -181,7 +181,7 @@ def ensure_token_key(folder: Path) -> None:
     if private.exists():
         key = read_key(private)
     else:
-        refuse_beginning_anew(folder, private)
+        require_new_cluster(folder, private)
         key = make_key()
         write_private(private, pem_of_key(key))
     text = pem_of_public_key(key).encode()
@@ -199,7 +199,7 @@ def ensure_leaf(
     certificate, key = folder / f"{leaf.file}.crt", folder / f"{leaf.file}.key"
     if certificate.exists() and key.exists() and not anew:
         try:
-            if fits(read_certificate(certificate), read_key(key), leaf, authority):
+            if is_current(read_certificate(certificate), read_key(key), leaf, authority):
                 return
         except Refusal:
             pass  # a damaged certificate is treated like a missing one, because nothing depends on it
@@ -210,7 +210,7 @@ def ensure_leaf(
     write_private(certificate, made.public_bytes(serialization.Encoding.PEM))
 
 
-def fits(
+def is_current(
     certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey, leaf: Leaf, authority: x509.Certificate
 ) -> bool:
     """Whether a certificate still matches `leaf`, this key and this CA, and has more than a third of its lifetime

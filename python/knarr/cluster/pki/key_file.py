@@ -32,7 +32,7 @@ def check_key_file(config: Config) -> None:
             raise Refusal("--encryption-provider-config is for masters", "leave it out")
         return
     file = key_file(config)
-    can_join = file.path.parent == config.paths.pki and len(masters.known(config)) > 1
+    can_join = file.path.parent == config.paths.pki and len(masters.known_addresses(config)) > 1
     with reporting_file_errors(
         f"copy it from another master, or {JOIN_AS_MASTER}" if can_join else encryption_file.HINT
     ):

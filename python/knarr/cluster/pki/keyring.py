@@ -36,8 +36,8 @@ from knarr.cluster.pki.rotation_state import (
     STAGES,
     TRUSTED,
     Rotation,
-    own,
-    parsed,
+    parse,
+    read_local,
 )
 from knarr.kits.crypto.certificates import (
     CLOCK_SKEW,
@@ -58,7 +58,7 @@ NONCE_BYTES = 12
 ECDSA = ec.ECDSA(hashes.SHA256())
 
 
-class Missed(Exception):
+class MissedKeyError(Exception):
     """The cluster has replaced a key without this master."""
 
 
@@ -142,16 +142,16 @@ def _cipher(authority_key: ec.EllipticCurvePrivateKey) -> AESGCM:
     return AESGCM(authorities.derived_bytes(authority_key, SEAL_LABEL, 32))
 
 
-def signed(pki: Path, state: Rotation) -> str:
+def sign_state(pki: Path, state: Rotation) -> str:
     """Sign a state with the CA's key, and return the document. Raises Refusal."""
     text = json.dumps(asdict(state))
     signature = read_key(pki / "ca.key").sign(SIGNATURE_PREFIX + text.encode(), ECDSA)
     return json.dumps({"state": text, "signature": base64.b64encode(signature).decode()})
 
 
-def verified(pki: Path, document: str) -> Rotation:
+def verify_state(pki: Path, document: str) -> Rotation:
     """The state in a document that a CA of this host, or a successor of one, has signed. Raises ValueError."""
-    state, fields = parsed(document), json.loads(document)
+    state, fields = parse(document), json.loads(document)
     with suppress(KeyError, TypeError, AttributeError):
         trusted = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())
         for link in map(certificate_of, reversed(state.chain)):
@@ -167,14 +167,14 @@ def verified(pki: Path, document: str) -> Rotation:
 
 def adopt(pki: Path, document: str, is_master: bool) -> None:
     """Save a document if it is newer than this host's. Raises ValueError if it is invalid, MissedKeyError, OSError."""
-    state, before = verified(pki, document), own(pki)
+    state, before = verify_state(pki, document), read_local(pki)
     if before is not None and before.serial >= state.serial:
         return
-    if is_master and (lacking := _unlisted(pki, state)):
+    if is_master and (lacking := _unlisted_key_files(pki, state)):
         is_behind = {"ca.key": (state.authorities, "ca.crt"), "sa.key": (state.token_keys, "sa.pub")}
         listed, file = is_behind[lacking[0]]
         if listed[0] not in blocks((pki / file).read_text()):
-            raise Missed(f"the cluster has replaced {lacking[0]} while this master was away")
+            raise MissedKeyError(f"the cluster has replaced {lacking[0]} while this master was away")
         raise ValueError(f"it is older than {pki / lacking[0]}")
     write_private(pki / FILE, document.encode())
 
@@ -187,7 +187,7 @@ def _public_keys(state: Rotation) -> dict[str, list[object]]:
     }
 
 
-def _unlisted(pki: Path, state: Rotation) -> list[str]:
+def _unlisted_key_files(pki: Path, state: Rotation) -> list[str]:
     """This master's key files whose keys the state does not list."""
     return [file for file, listed in _public_keys(state).items() if read_key(pki / file).public_key() not in listed]
 
@@ -195,20 +195,20 @@ def _unlisted(pki: Path, state: Rotation) -> list[str]:
 def apply(pki: Path, is_master: bool) -> Rotation | None:
     """Write the CAs and keys of this host's copy of the state, and return it. Each write leaves usable files. Raises
     Refusal, OSError."""
-    state = own(pki)
+    state = read_local(pki)
     if state is None:
         return None
     if is_master and not all((pki / file).exists() for file in ("ca.key", "sa.key")):
         return None  # the caller reports that
-    if is_master and _unlisted(pki, state):
+    if is_master and _unlisted_key_files(pki, state):
         return None  # somebody has put other keys there
-    write_changed(pki / "ca.crt", bundle_of(pki, state))
+    write_if_changed(pki / "ca.crt", bundle_of(pki, state))
     if is_master:
-        write_changed(pki / "sa.pub", "".join(state.token_keys))
-        unsealed = _unsealed(read_key(pki / "ca.key"), state)
+        write_if_changed(pki / "sa.pub", "".join(state.token_keys))
+        unsealed = _unseal(read_key(pki / "ca.key"), state)
         for file, listed in _public_keys(state).items():
             if file in unsealed and load_pem_private_key(unsealed[file].encode(), None).public_key() == listed[0]:
-                write_changed(pki / file, unsealed[file])
+                write_if_changed(pki / file, unsealed[file])
     return state
 
 
@@ -226,7 +226,7 @@ def bundle_of(pki: Path, state: Rotation) -> str:
     return "".join(map(kept, state.authorities))
 
 
-def _unsealed(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:
+def _unseal(authority_key: ec.EllipticCurvePrivateKey, state: Rotation) -> dict[str, str]:
     """The new private keys by file. Empty once the CA's key is the new one."""
     sealed = base64.b64decode(state.sealed)
     with suppress(InvalidTag):
@@ -240,7 +240,7 @@ def attach_chain(path: Path, state: Rotation | None) -> None:
     leaf, chain = blocks(path.read_text())[0], state.chain if state else []
     issuer = certificate_of(leaf).issuer
     start = next((at for at, link in enumerate(chain) if certificate_of(link).subject == issuer), len(chain))
-    write_changed(path, "".join((leaf, *chain[start:])))
+    write_if_changed(path, "".join((leaf, *chain[start:])))
 
 
 def without_retired(bundle: str, state: Rotation) -> str:
@@ -253,6 +253,6 @@ def without_retired(bundle: str, state: Rotation) -> str:
     return bundle
 
 
-def write_changed(path: Path, text: str) -> None:
+def write_if_changed(path: Path, text: str) -> None:
     if not path.exists() or path.read_bytes() != text.encode():
         write_private(path, text.encode())

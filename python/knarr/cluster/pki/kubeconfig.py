@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 from pathlib import Path
 
-from knarr.cluster.api.masters import known
+from knarr.cluster.api.masters import known_addresses
 from knarr.cluster.config import Config, bracketed, write_private
 from knarr.cluster.refusal import Refusal
 
@@ -14,7 +14,7 @@ def write_all(config: Config) -> None:
     """Update all kubeconfigs of this host. Raises Refusal, OSError."""
     # parts that must survive the loss of any master use this host's forwarder
     for role in ("agent", "proxy"):
-        write_role(config, role, forwarder(config))
+        write_role(config, role, forwarder_lines(config))
     if not config.master:
         return
     write_role(config, "controllers", f"server: {config.server_url}")
@@ -27,11 +27,11 @@ def write_all(config: Config) -> None:
 def write_admin(config: Config) -> None:
     """The administrator's kubeconfig on this host. With a single master it contains that master's address, otherwise
     this host's forwarder."""
-    several = len(known(config)) > 1
-    write(config, config.paths.admin_kubeconfig, forwarder(config) if several else f"server: {config.server_url}")
+    several = len(known_addresses(config)) > 1
+    write(config, config.paths.admin_kubeconfig, forwarder_lines(config) if several else f"server: {config.server_url}")
 
 
-def forwarder(config: Config) -> str:
+def forwarder_lines(config: Config) -> str:
     """The `cluster` lines for a connection through this host's forwarder. All masters have 127.0.0.1 and localhost in
     their certificates."""
     server = f"server: https://{bracketed(config.forwarder_host)}:{config.forwarder_port}"
@@ -41,7 +41,7 @@ def forwarder(config: Config) -> str:
 def write_role(config: Config, role: str, server: str) -> None:
     """A kubeconfig that refers to certificate files, so that renewed ones are used."""
     files = f"client-certificate: pki/{role}.crt\n    client-key: pki/{role}.key"
-    write_text(config.paths.kubeconfig(role), text(server, "certificate-authority: pki/ca.crt", role, files))
+    write_text(config.paths.kubeconfig(role), render(server, "certificate-authority: pki/ca.crt", role, files))
 
 
 def write(config: Config, path: Path, server: str) -> None:
@@ -52,10 +52,10 @@ def write(config: Config, path: Path, server: str) -> None:
 
     authority = f"certificate-authority-data: {embedded('ca.crt')}"
     own = f"client-certificate-data: {embedded('admin.crt')}\n    client-key-data: {embedded('admin.key')}"
-    write_text(path, text(server, authority, "kubernetes-admin", own))
+    write_text(path, render(server, authority, "kubernetes-admin", own))
 
 
-def text(server: str, authority: str, user: str, own: str) -> bytes:
+def render(server: str, authority: str, user: str, own: str) -> bytes:
     return f"""apiVersion: v1
 kind: Config
 clusters:

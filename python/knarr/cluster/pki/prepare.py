@@ -19,9 +19,9 @@ from pathlib import Path
 
 from knarr.cluster.api import masters
 from knarr.cluster.child import in_child
-from knarr.cluster.config import Config, bracketed, remembered, write_private
+from knarr.cluster.config import Config, bracketed, saved_settings, write_private
 from knarr.cluster.paths import Paths
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
@@ -34,7 +34,7 @@ CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state")
 KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these; see agent/local_volumes.py.
 LOST_AND_FOUND = "lost+found"  # It exists if a disk is mounted as the data directory.
 # An interrupted first start, join or restore leaves these, including the temporary files of atomic writes.
-FIRST_FILES = re.compile(
+PARTIAL_START_FILES = re.compile(
     r"pki|run|store|replaced|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
 )
 
@@ -47,29 +47,29 @@ def prepare(config: Config) -> None:
     make_data_dir(paths)
     fresh = not any(paths.data_dir.iterdir())
     try:
-        with alone(paths.data_dir):
+        with lock_directory(paths.data_dir):
             forget_previous_address(config)
             in_child(lambda: ensure_certificates(config), "the certificates could not be created", paths.pki)
             config.save()
     except BaseException as cause:  # This includes KeyboardInterrupt.
         if fresh:
-            undo(paths, existed)
+            remove_partial_cluster(paths, existed)
         if isinstance(cause, OSError):
-            raise refused_by_machine(cause, paths.data_dir) from None
+            raise os_error_refusal(cause, paths.data_dir) from None
         raise
 
 
 def forget_previous_address(config: Config) -> None:
     """A single master with a new address must not take its old one for a second master."""
-    saved = remembered(config.data_dir)
+    saved = saved_settings(config.data_dir)
     if config.master and saved and saved["node_ip"] != config.node_ip:
         previous = f"{bracketed(saved['node_ip'])}:{saved.get('port')}"
-        if masters.known(config) == [previous]:
+        if masters.known_addresses(config) == [previous]:
             config.paths.masters.unlink()
 
 
 @contextmanager
-def alone(directory: Path) -> Iterator[None]:
+def lock_directory(directory: Path) -> Iterator[None]:
     """Hold an exclusive lock on a directory. Raises Refusal if another process holds it for too long."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
 
@@ -87,7 +87,7 @@ def alone(directory: Path) -> Iterator[None]:
         os.close(descriptor)
 
 
-def undo(paths: Paths, existed: bool) -> None:
+def remove_partial_cluster(paths: Paths, existed: bool) -> None:
     """Empty the data directory, and remove it unless it `existed` before."""
     for path in paths.data_dir.iterdir() if existed else (paths.data_dir,):
         if path.is_dir():
@@ -126,10 +126,10 @@ def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
     names = [name for name in entries if name != LOST_AND_FOUND]
     if (paths.data_dir / KEPT_VOLUMES[1]).is_dir():
         names = [name for name in names if name not in KEPT_VOLUMES]
-    if not names or remembered(str(paths.data_dir)) or has_only_kept_volumes(paths.data_dir):
+    if not names or saved_settings(str(paths.data_dir)) or has_only_kept_volumes(paths.data_dir):
         return True
     lost_its_settings = all(paths.kubeconfig(role).exists() for role in ("agent", "proxy"))
-    return paths.pki.exists() and (lost_its_settings or all(map(FIRST_FILES.fullmatch, names)))
+    return paths.pki.exists() and (lost_its_settings or all(map(PARTIAL_START_FILES.fullmatch, names)))
 
 
 def has_only_kept_volumes(directory: Path) -> bool:
@@ -140,7 +140,7 @@ def has_only_kept_volumes(directory: Path) -> bool:
         return False
     others = names - {*KEPT_VOLUMES, LOST_AND_FOUND}
     is_a_host = bool(names & {"store", "config.json", "config.copy"})
-    return KEPT_VOLUMES[1] in names and not is_a_host and all(map(FIRST_FILES.fullmatch, others))
+    return KEPT_VOLUMES[1] in names and not is_a_host and all(map(PARTIAL_START_FILES.fullmatch, others))
 
 
 def user_name(uid: int) -> str:

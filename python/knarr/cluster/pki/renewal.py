@@ -10,11 +10,11 @@ import datetime
 from dataclasses import dataclass
 from pathlib import Path
 
-from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
-from knarr.cluster.pki.prepare import alone
+from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.kits.crypto.certificates import LEAF_DAYS, host_of, is_issued_by, request
 
@@ -32,7 +32,7 @@ class Certificate:
         return (self.expires - datetime.datetime.now(datetime.UTC)).days
 
 
-def listed(config: Config) -> list[Certificate]:
+def list_certificates(config: Config) -> list[Certificate]:
     """All certificates, those that expire first at the top. Raises Refusal for a damaged one."""
     paths = sorted(config.paths.pki.glob("*.crt"))
     found = [Certificate(path.stem, host_certificates.read_certificate(path).not_valid_after_utc) for path in paths]
@@ -43,12 +43,12 @@ def renew(config: Config, due: bool) -> list[str]:
     """Renew certificates; due: only those with less than a third of their lifetime left. Returns their names. Raises
     Refusal."""
     before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
-    with alone(config.paths.data_dir):
+    with lock_directory(config.paths.data_dir):
         if config.master:
             host_certificates.extend_authority(config.paths.pki)
             host_certificates.ensure(config, anew=not due)
         elif not due or is_due(config):
-            ask_cluster(config)
+            request_renewal(config)
             host_certificates.ensure(config)
     return sorted(path.stem for path in config.paths.pki.glob("*.crt") if path.read_bytes() != before.get(path))
 
@@ -61,7 +61,7 @@ def is_due(config: Config) -> bool:
         host_certificates.read_certificate(config.paths.pki / "kubelet.crt"), (config.node_ip,)
     ):
         return True
-    return any(each.days < LEAF_DAYS / 3 for each in listed(config) if each.name in NODE_FILES)
+    return any(each.days < LEAF_DAYS / 3 for each in list_certificates(config) if each.name in NODE_FILES)
 
 
 def has_current_issuer(config: Config) -> bool:
@@ -73,14 +73,14 @@ def has_current_issuer(config: Config) -> bool:
     )
 
 
-def ask_cluster(config: Config) -> None:
+def request_renewal(config: Config) -> None:
     folder: Path = config.paths.pki
     requests = {name: request(host_certificates.read_key(folder / f"{name}.key")) for name in NODE_FILES}
     if host_certificates.read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(
         datetime.UTC
     ):
         raise Refusal("this node's certificate has expired", f"set the clock if it is wrong; otherwise {JOIN_AGAIN}")
-    with failing_as("the cluster refuses"):
+    with translate_api_errors("the cluster refuses"):
         found = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})
     for name in NODE_FILES:
         write_private(folder / f"{name}.crt", found["certificates"][name].encode())

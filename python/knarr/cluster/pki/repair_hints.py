@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from knarr.cluster.api import masters
-from knarr.cluster.config import load, remembered
+from knarr.cluster.config import load, saved_settings
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER
 
@@ -17,10 +17,10 @@ RESTORE = (
 CLUSTER_KEYS = ("ca.crt", "ca.key", "sa.key")
 
 
-def for_file(path: Path) -> str:
+def repair_hint(path: Path) -> str:
     """The hint for a missing or damaged file in `pki`."""
     paths = Paths(path.parent.parent)
-    if not remembered(str(paths.data_dir)):
+    if not saved_settings(str(paths.data_dir)):
         was_node = paths.kubeconfig("agent").exists() and not paths.kubeconfig("controllers").exists()
         return JOIN_AGAIN if was_node else RESTORE
     config = load(str(paths.data_dir))
@@ -28,6 +28,6 @@ def for_file(path: Path) -> str:
         return JOIN_AGAIN
     if path.name not in CLUSTER_KEYS:
         return RENEW
-    if len(masters.known(config)) > 1:
+    if len(masters.known_addresses(config)) > 1:
         return f"restore it from another master, or {JOIN_AS_MASTER}"
     return RESTORE

@@ -50,7 +50,7 @@ class Rotation:
         return [key_id(key) for key in self.token_keys[1:]] if self.stage == RENEWED else []
 
 
-def parsed(document: str) -> Rotation:
+def parse(document: str) -> Rotation:
     """The state in a document, whether its signature is valid or not. Raises ValueError."""
     try:
         fields = json.loads(json.loads(document)["state"])
@@ -59,31 +59,31 @@ def parsed(document: str) -> Rotation:
         raise ValueError("it is not the state of a rotation") from None
 
 
-def value_in(secret: Mapping[str, Any] | None, key: str) -> str:
+def secret_value(secret: Mapping[str, Any] | None, key: str) -> str:
     """One value of the Secret; "" if it has none."""
     return base64.b64decode(((secret or {}).get("data") or {}).get(key) or "").decode(errors="replace")
 
 
 def document_in(secret: Mapping[str, Any] | None) -> str:
-    return value_in(secret, FIELD)
+    return secret_value(secret, FIELD)
 
 
-def own_document(pki: Path) -> str:
+def local_document(pki: Path) -> str:
     """This host's copy of the document; "" if it is missing or damaged."""
     try:
         document = (pki / FILE).read_text()
-        parsed(document)
+        parse(document)
     except (FileNotFoundError, ValueError):
         return ""
     return document
 
 
-def own(pki: Path) -> Rotation | None:
-    document = own_document(pki)
-    return parsed(document) if document else None
+def read_local(pki: Path) -> Rotation | None:
+    document = local_document(pki)
+    return parse(document) if document else None
 
 
 def is_switching(pki: Path) -> bool:
     """Whether other masters may have other private keys than this one, which can be one stage behind them."""
-    state = own(pki)
+    state = read_local(pki)
     return state is not None and state.stage in (TRUSTED, SIGNING)

@@ -33,7 +33,7 @@ def for_cluster(config: Config) -> None:
     """Run the node of this data directory until SIGTERM."""
     paths = config.paths
     dns = config.service_address(10)
-    thresholds = node_settings.thresholds(config.eviction_hard)
+    thresholds = node_settings.parse_thresholds(config.eviction_hard)
     agent = AgentConfig(
         kubeconfig=paths.kubeconfig("agent"),
         node_name=config.node_name,
@@ -58,7 +58,7 @@ def for_cluster(config: Config) -> None:
         host_paths=config.real and is_primary(config),
         max_pods=config.max_pods,
         pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
-        system_reserved=node_settings.reserved(config.system_reserved),
+        system_reserved=node_settings.parse_reserved(config.system_reserved),
         eviction_hard=thresholds or None,
         system_reserved_memory=0 if thresholds else AgentConfig.system_reserved_memory,
         cluster_domain=config.cluster_domain,
@@ -71,7 +71,7 @@ def for_cluster(config: Config) -> None:
         own_logs={role: paths.log(role) for role in ("supervisor", "server", "controllers", "agent")}
         | {"containerd": paths.agent / "containerd" / "containerd.log"},
     )
-    forwarder = masters.forward(config)
+    forwarder = masters.start_forwarder(config)
 
     def on_masters(known: Sequence[str], serving: Sequence[str]) -> None:
         forwarder.set_masters(known)
@@ -96,14 +96,19 @@ def for_cluster(config: Config) -> None:
         await node_key_follower.follow_on_node(config, companion)
 
     # hollow pods have no network
-    with node_netns.claimed(config) if config.real else nullcontext():
+    with node_netns.hold_claim(config) if config.real else nullcontext():
         start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys))
 
 
 def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
     """The host and port of each server that this host depends on. The masters must reach a new member before its
     address is known here, so the port for replication counts on all hosts."""
-    named = (config.join, config.control_plane_endpoint, *masters.known(config), *store_settings.members(config))
+    named = (
+        config.join,
+        config.control_plane_endpoint,
+        *masters.known_addresses(config),
+        *store_settings.members(config),
+    )
     servers = (urlsplit(f"//{each}") for each in named if each)
     return (("", config.port + 1), *((each.hostname, each.port or HTTPS_PORT) for each in servers if each.hostname))
 
@@ -124,7 +129,7 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     try:
         run(
             replace(config, proxy_kubeconfig=proxy_kubeconfig, dns_address=dns),
-            on_ready=notify.ready,
+            on_ready=notify.report_ready,
             companions=companions if config.runtime == "hollow" else (*companions, images),
         )
     except AgentError as error:

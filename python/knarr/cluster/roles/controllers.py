@@ -19,19 +19,19 @@ def for_cluster(config: Config) -> None:
     """Run next to this machine's server until SIGTERM. They start again at each stage of a key rotation."""
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
-        serial = key_followers.loaded(config, "server")  # Read it first, so that the files are at least as new.
-        return _configured(config, serial), _server_moved_on(config, serial)
+        serial = key_followers.loaded_serial(config, "server")  # Read it first, so that the files are at least as new.
+        return _run_config(config, serial), _await_new_serial(config, serial)
 
     run_until_outdated(configure)
 
 
-def _configured(config: Config, serial: int) -> RunConfig:
+def _run_config(config: Config, serial: int) -> RunConfig:
     def ready() -> None:
-        notify.ready()
+        notify.report_ready()
         key_followers.mark_loaded(config, "controllers", serial)
 
     paths, endpoint = config.paths, config.control_plane_endpoint
-    rotation = rotation_state.own(paths.pki)
+    rotation = rotation_state.read_local(paths.pki)
     return RunConfig(
         kubeconfig=str(paths.kubeconfig("controllers")),
         root_ca=str(paths.pki / "ca.crt"),
@@ -53,14 +53,14 @@ def for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
     from knarr.controllers.runtime.lease import LostLease
 
     try:
-        run(RunConfig(kubeconfig=kubeconfig, root_ca=root_ca, leader_elect=True, on_ready=notify.ready))
+        run(RunConfig(kubeconfig=kubeconfig, root_ca=root_ca, leader_elect=True, on_ready=notify.report_ready))
     except ConfigError as error:
         raise Refusal(str(error), "name another file with --kubeconfig") from None
     except LostLease as error:
         raise Refusal(f"the Lease {error}", "start it again to wait for the Lease") from None
 
 
-async def _server_moved_on(config: Config, serial: int) -> None:
+async def _await_new_serial(config: Config, serial: int) -> None:
     """Return when this master's server has loaded another state."""
-    while key_followers.loaded(config, "server") == serial:  # noqa: ASYNC110 - another process writes it
+    while key_followers.loaded_serial(config, "server") == serial:  # noqa: ASYNC110 - another process writes it
         await asyncio.sleep(key_followers.POLL_SECONDS)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from knarr import _core
 
 RECORD_SECONDS = 1.0
-ASK_SECONDS = 5.0
+PROBE_SECONDS = 5.0
 GROUP = "/knarr/v1/group"
 log = logging.getLogger(__name__)
 
@@ -36,9 +36,9 @@ class GroupWatch:
         self._lock = threading.Lock()
         self._refusal: Refusal | None = None
         self._threads = [
-            threading.Thread(target=self._repeat, args=(self._keep_record, RECORD_SECONDS), name="knarr-record"),
+            threading.Thread(target=self._repeat, args=(self._check_store, RECORD_SECONDS), name="knarr-record"),
             threading.Thread(
-                target=self._repeat, args=(self._ask_masters, ASK_SECONDS), name="knarr-masters", daemon=True
+                target=self._repeat, args=(self._probe_masters, PROBE_SECONDS), name="knarr-masters", daemon=True
             ),
         ]
         known, cluster = group_record.read(config), store.members()[0]
@@ -47,7 +47,7 @@ class GroupWatch:
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: Record | None = None
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
-        (config.paths.store / store_guard.RESCUED).unlink(missing_ok=True)
+        (config.paths.store / store_guard.RESCUE_MARKER).unlink(missing_ok=True)
         self._announce()
         self._record_progress()
 
@@ -95,7 +95,7 @@ class GroupWatch:
         paths = self._config.paths
         return not paths.config.exists() and not paths.config_copy.exists()
 
-    def _refuse(self, refusal: Refusal) -> None:
+    def _stop_serving(self, refusal: Refusal) -> None:
         log.error("stopping", extra={"reason": refusal.message})
         self._refusal = self._refusal or refusal
         self._gateway.set_ready("group", False)
@@ -112,15 +112,15 @@ class GroupWatch:
         applied = max(self._record.applied, standing["applied"])
         self._update(applied=applied, masters=listed if is_current else self._record.masters)
 
-    def _keep_record(self) -> None:
+    def _check_store(self) -> None:
         standing = self._store.standing()
         if standing["removed"]:
             self._update(removed=True)
-            self._refuse(store_guard.removed())
+            self._stop_serving(store_guard.removed_error())
         elif lost := standing.get("lostEntry"):
             self._update(applied=lost)  # The next start then fails too, even if the other masters have forgotten.
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
-            self._refuse(Refusal(message, store_guard.REPLACE))
+            self._stop_serving(Refusal(message, store_guard.REPLACE_HINT))
         else:
             self._record_progress()
             self._check_files()
@@ -143,10 +143,10 @@ class GroupWatch:
                 self._files = files
                 return
         self._gateway.set_ready("group", False)
-        if not peers.fellow_masters(config):
+        if not peers.peer_addresses(config):
             self._rescue()
         message = f"files in {config.paths.store} were deleted or replaced while in use"
-        self._refuse(Refusal(message, store_guard.cure(config)))
+        self._stop_serving(Refusal(message, store_guard.repair_hint(config)))
 
     def _rescue(self) -> None:
         """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
@@ -157,40 +157,40 @@ class GroupWatch:
             # An `rm -r` that is still at work cannot remove a directory that has a new file.
             group_record.write_label(self._config.paths.store, self._record.group)
             self._store.save(copy)
-            (self._config.paths.store / store_guard.RESCUED).touch()
+            (self._config.paths.store / store_guard.RESCUE_MARKER).touch()
         except OSError as error:
             log.error("the store could not be saved from memory", extra={"error": str(error)})
         finally:
             copy.unlink(missing_ok=True)
 
-    def _ask_masters(self) -> None:
+    def _probe_masters(self) -> None:
         record = self._record
         fellows = list(record.others(self._config.node_name).values())
         former = [each for each in record.former if each not in record.masters.values()]
-        for peer in peers.ask(self._config, [*fellows, *former]):
+        for peer in peers.probe(self._config, [*fellows, *former]):
             if peer.group is None or self._stop.is_set():
                 continue
             if record.group.succeeds(peer.group):
-                self._tell(peer.address)
+                self._notify_stale_master(peer.address)
             elif peer.address in fellows:
-                self._meet(peer.group)
+                self._observe_group(peer.group)
 
     def on_peer_group(self, named: Any) -> None:
-        if (group := group_record.group_in(named)) is None:
+        if (group := group_record.parse_group(named)) is None:
             raise StatusError.bad_request("group must have id, recoveries and founded")
-        self._meet(group)
+        self._observe_group(group)
 
-    def _meet(self, group: Group) -> None:
+    def _observe_group(self, group: Group) -> None:
         own = self._record.group
         if group.succeeds(own):
             self._update(superseded_by=group)
-            self._refuse(store_guard.superseded(self._record))
+            self._stop_serving(store_guard.superseded_error(self._record))
         elif group.id == own.id and group.founded > own.founded:  # this master had lost its record
             self._update(group=group)
             with suppress(OSError):  # the next start writes the label
                 self._announce()
 
-    def _tell(self, address: str) -> None:
+    def _notify_stale_master(self, address: str) -> None:
         """Announce this group to a master of an earlier one, which may not know this address."""
         from knarr.client.errors import ApiError
         from knarr.cluster.api.admin_client import call_at

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import rotation_state
-from knarr.cluster.pki.prepare import alone
+from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.errors import NotFound
@@ -34,7 +34,7 @@ def _marker(config: Config, role: str) -> Path:
     return config.paths.run / f"keys.{role}"
 
 
-def loaded(config: Config, role: str) -> int:
+def loaded_serial(config: Config, role: str) -> int:
     """The serial that a process of this master has loaded; 0 if none."""
     try:
         return int(_marker(config, role).read_text())
@@ -43,20 +43,20 @@ def loaded(config: Config, role: str) -> int:
 
 
 def mark_loaded(config: Config, role: str, serial: int) -> None:
-    if serial != loaded(config, role):
+    if serial != loaded_serial(config, role):
         write_private(_marker(config, role), str(serial).encode())
 
 
-def take(config: Config, document: str) -> None:
+def apply_document(config: Config, document: str) -> None:
     """Bring this host's files in line with the cluster's document. Raises Refusal."""
     from knarr.cluster.pki import host_certificates, keyring
 
-    with alone(config.paths.data_dir):
+    with lock_directory(config.paths.data_dir):
         try:
             keyring.adopt(config.paths.pki, document, config.master)
         except ValueError as error:
             log.warning("ignoring the Secret", extra={"secret": f"{NAMESPACE}/{SECRET}", "error": str(error)})
-        except keyring.Missed as error:
+        except keyring.MissedKeyError as error:
             raise MissedRotation(str(error), JOIN_AS_MASTER) from None
         host_certificates.ensure(config)
 
@@ -64,7 +64,7 @@ def take(config: Config, document: str) -> None:
 def _is_earlier(document: str, other: str) -> bool:
     """Compare two documents' serials. After a start, a master's store briefly lags behind its files."""
     try:
-        return rotation_state.parsed(document).serial < rotation_state.parsed(other).serial
+        return rotation_state.parse(document).serial < rotation_state.parse(other).serial
     except (ValueError, TypeError):
         return False
 
@@ -80,8 +80,8 @@ class ServerFollower:
         self._config = config
         self._local = local
         self._reload_certificates = reload_certificates
-        self._seen = rotation_state.own_document(config.paths.pki)
-        self._is_due = bool(self._seen) and rotation_state.parsed(self._seen).serial != loaded(config, "server")
+        self._seen = rotation_state.local_document(config.paths.pki)
+        self._is_due = bool(self._seen) and rotation_state.parse(self._seen).serial != loaded_serial(config, "server")
         self._failure = ""
         self._missed: MissedRotation | None = None
         self._thread: threading.Thread | None = None
@@ -136,13 +136,13 @@ class ServerFollower:
     def _load(self) -> None:
         document = self._document()
         if document and document != self._seen and not _is_earlier(document, self._seen):
-            take(self._config, document)
+            apply_document(self._config, document)
             self._reload_certificates()
             self._seen, self._is_due = document, True
 
     def _follow(self) -> None:
         self._load()
-        if self._is_due and (state := rotation_state.own(self._config.paths.pki)):
+        if self._is_due and (state := rotation_state.read_local(self._config.paths.pki)):
             self._publish_client_ca(state)
             mark_loaded(self._config, "server", state.serial)
             log.info("followed the rotation of the keys", extra={"stage": state.stage})

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from knarr.apiserver.local import Local
 
 TAINT = {"key": CONTROL_PLANE, "effect": "NoSchedule"}
-TAINTED = "knarr.dev/control-plane-only"  # annotation: the taint comes from the setting, not from an administrator
+TAINT_ANNOTATION = (
+    "knarr.dev/control-plane-only"  # annotation: the taint comes from the setting, not from an administrator
+)
 log = logging.getLogger(__name__)
 
 
@@ -39,11 +41,11 @@ def patch_for(node: dict[str, Any], control_plane_only: bool) -> dict[str, Any] 
     """The merge patch that a master's Node needs, if any."""
     metadata, taints = node["metadata"], node.get("spec", {}).get("taints") or []
     others = [each for each in taints if not TAINT.items() <= each.items()]
-    annotated = TAINTED in metadata.get("annotations", {})
+    annotated = TAINT_ANNOTATION in metadata.get("annotations", {})
     changes: dict[str, Any] = {} if CONTROL_PLANE in metadata.get("labels", {}) else {"labels": {CONTROL_PLANE: ""}}
     lacks_taint = control_plane_only and others == taints
     if annotated == control_plane_only and not lacks_taint:
         return {"metadata": changes} if changes else None
-    changes["annotations"] = {TAINTED: "true" if control_plane_only else None}
+    changes["annotations"] = {TAINT_ANNOTATION: "true" if control_plane_only else None}
     changes["resourceVersion"] = metadata["resourceVersion"]  # the patch replaces the whole list of taints
     return {"metadata": changes, "spec": {"taints": [*others, TAINT] if control_plane_only else others}}

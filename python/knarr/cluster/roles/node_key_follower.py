@@ -12,7 +12,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.pki import rotation_state
 from knarr.cluster.pki.rotation_state import ANNOTATION, NAMESPACE, RENEWED, RETIRED, SECRET, SERVICE_ACCOUNT, SIGNING
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.roles.key_followers import loaded, take
+from knarr.cluster.roles.key_followers import apply_document, loaded_serial
 from knarr.kits.crypto.pem import key_id
 from knarr.kits.tasks import report_healthy
 
@@ -58,20 +58,20 @@ async def follow_on_node(config: Config, companion: Companion) -> None:
 
 
 def _is_reported(config: Config, companion: Companion) -> bool:
-    state = rotation_state.own(config.paths.pki)
+    state = rotation_state.read_local(config.paths.pki)
     return state is None or companion.node()["metadata"].get("annotations", {}).get(ANNOTATION) == str(state.serial)
 
 
 async def _follow_document(config: Config, companion: Companion, document: str) -> None:
     from knarr.client.resources import NODES
 
-    if document == rotation_state.own_document(config.paths.pki) and _is_reported(config, companion):
+    if document == rotation_state.local_document(config.paths.pki) and _is_reported(config, companion):
         return
     if not config.master:
         await asyncio.to_thread(_take_on_node, config, document)
     elif await asyncio.to_thread(_is_authentic, config, document):
-        await _await_processes(config, rotation_state.parsed(document).serial)
-    state = rotation_state.own(config.paths.pki)
+        await _await_processes(config, rotation_state.parse(document).serial)
+    state = rotation_state.read_local(config.paths.pki)
     if state is None:
         return
     companion.credentials.reload()
@@ -87,8 +87,8 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
 def _take_on_node(config: Config, document: str) -> None:
     from knarr.cluster.pki import renewal
 
-    take(config, document)
-    state = rotation_state.own(config.paths.pki)
+    apply_document(config, document)
+    state = rotation_state.read_local(config.paths.pki)
     if state is not None and state.stage in (RENEWED, RETIRED) and not renewal.has_current_issuer(config):
         renewal.renew(config, due=False)
 
@@ -97,7 +97,7 @@ def _is_authentic(config: Config, document: str) -> bool:
     from knarr.cluster.pki import keyring
 
     try:
-        keyring.verified(config.paths.pki, document)
+        keyring.verify_state(config.paths.pki, document)
     except ValueError:
         return False  # the server logs it
     return True
@@ -107,7 +107,7 @@ async def _await_processes(config: Config, serial: int) -> None:
     """Raises Refusal if the server or the controllers have not loaded a state in time."""
     end = asyncio.get_running_loop().time() + PROCESS_SECONDS_MAX
     for role in ("server", "controllers"):
-        while loaded(config, role) < serial:
+        while loaded_serial(config, role) < serial:
             if asyncio.get_running_loop().time() > end:
                 raise Refusal(f"the keys are not loaded by the {role}: see {config.paths.log(role)}", "")
             await asyncio.sleep(PROCESS_POLL_SECONDS)

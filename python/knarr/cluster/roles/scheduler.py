@@ -43,7 +43,7 @@ async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) 
         finally:  # before the Lease is released
             await asyncio.to_thread(scheduler.stop)
 
-    notify.ready()
+    notify.report_ready()
     try:
         await lead(Election(client, lease, f"{socket.gethostname()}_{uuid.uuid4()}"), stop, work)
     finally:

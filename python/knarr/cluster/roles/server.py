@@ -18,7 +18,7 @@ from knarr.cluster.api import group_record, masters
 from knarr.cluster.backup.backup_timer import BackupTimer
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import raft_ca, rotation_state
-from knarr.cluster.pki.prepare import alone, prepare
+from knarr.cluster.pki.prepare import lock_directory, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import key_followers, master_node, service_range
 from knarr.cluster.roles.group_watch import GroupWatch
@@ -29,7 +29,7 @@ from knarr.cluster.supervision.processes import role_of
 from knarr.errors import OpenError
 
 # How often the certificate files are checked.
-LOOK_SECONDS = 10
+POLL_SECONDS = 10
 # After a start, the Node is labelled as soon as the agent has registered it.
 REGISTRATION_POLL_SECONDS = 0.05
 REGISTRATION_SECONDS_MAX = 60
@@ -46,10 +46,10 @@ def run(config: Config) -> None:
         raise Refusal(
             f"a server already runs on {paths.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
-    store_settings.refuse(config)
+    store_settings.check_etcd(config)
     store_guard.check(config)
     prepare(config)
-    if not notify.awaited():  # Without a supervisor, this is the start of the host.
+    if not notify.is_supervised():  # Without a supervisor, this is the start of the host.
         paths.log_level.unlink(missing_ok=True)
     log_level.follow(config)
     stop = threading.Event()
@@ -68,7 +68,7 @@ def run(config: Config) -> None:
         server = ApiServer.open(options)
     except OpenError as error:
         is_unusable = getattr(error.__cause__, "unusable", False)
-        raise Refusal(str(error), store_guard.cure(config) if is_unusable else error.hint) from None
+        raise Refusal(str(error), store_guard.repair_hint(config) if is_unusable else error.hint) from None
     if config.store:
         write_private(config.paths.external, b"")
     keys = key_followers.ServerFollower(config, server.local, lambda: server.reload_certificates(options))
@@ -81,18 +81,18 @@ def run(config: Config) -> None:
         server.start(options)
         keys.start(stop)
         is_migrated = finish_migration(server, config)
-        supervised = notify.awaited()
-        notify.ready()
+        supervised = notify.is_supervised()
+        notify.report_ready()
         backups.start()
         # a signal interrupts the wait, and its handler runs in between
-        shown = written(config)
+        shown = certificate_mtimes(config)
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
-        while not stop.wait(LOOK_SECONDS):
+        while not stop.wait(POLL_SECONDS):
             is_migrated = is_migrated or finish_migration(server, config)  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm(server.local, config)
             master_node.reconcile(server.local, config)
-            if (now := written(config)) != shown and reloaded(server, options):
+            if (now := certificate_mtimes(config)) != shown and try_reload(server, options):
                 shown = now
         watch.raise_if_refused()
         keys.raise_if_missed()
@@ -117,19 +117,19 @@ def server_options(config: Config, hooks: HostHooks) -> Options:
         settings=config.shared(),
         pod_ranges=(config.cluster_cidr, config.node_prefix),
         scheduler_config=config.scheduler_config,
-        member=None if config.store else member(config),
+        member=None if config.store else member_options(config),
         etcd=store_settings.connection(config) if config.store else None,
-        shares=store_settings.told(config),
+        shares=store_settings.settings_for_joining(config),
         logs=log_config.log_settings(config),
         audit=audit.options(config),
-        security=security.shared(config),
-        security_fingerprints=security.fingerprints(security.shared(config)),
+        security=security.shared_settings(config),
+        security_fingerprints=security.fingerprints(security.shared_settings(config)),
         encryption_file=config.encryption_provider_config,
         encrypt_new=not config.join,
-        login=authentication.for_server(config, security.contents(config)),
-        admission=admission.for_server(config, security.contents(config)),
+        login=authentication.login_options(config, security.contents(config)),
+        admission=admission.plugin_settings(config, security.contents(config)),
         checkpoint=store_guard.checkpoint(config),
-        quota=MasterQuota(store_quota.own_bytes(config), config.node_name, bool(config.store_quota)),
+        quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
         host=hooks,
     )
 
@@ -150,7 +150,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
     if not requires_raft_ca(server):
         return False
     try:
-        with alone(config.paths.data_dir):  # a renewal must not write the legacy certificate again
+        with lock_directory(config.paths.data_dir):  # a renewal must not write the legacy certificate again
             raft_ca.require(config)
     except (OSError, Refusal) as error:
         log.warning("the Raft port still accepts the cluster's CA", extra={"error": str(error)})
@@ -159,7 +159,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
     return True
 
 
-def member(config: Config) -> dict[str, Any]:
+def member_options(config: Config) -> dict[str, Any]:
     """This master's membership in the group of masters."""
     paths = config.paths
     invitation = paths.invitation.read_bytes() if paths.invitation.exists() else None
@@ -175,12 +175,12 @@ def member(config: Config) -> dict[str, Any]:
     }
 
 
-def written(config: Config) -> list[int]:
+def certificate_mtimes(config: Config) -> list[int]:
     names = "apiserver", "kubelet-client", "front-proxy-client"
     return [(config.paths.pki / f"{name}.crt").stat().st_mtime_ns for name in names]
 
 
-def reloaded(server: ApiServer, options: Options) -> bool:
+def try_reload(server: ApiServer, options: Options) -> bool:
     """Load the current certificate files; returns False if they do not match because a key is just being written."""
     try:
         server.reload_certificates(options)

@@ -52,16 +52,16 @@ def read_file(path: str) -> str:
         if "configuration" in plugin:
             head = {"apiVersion": Required(OneOf(*_POD_SECURITY_VERSIONS)), "kind": Required(OneOf(_POD_SECURITY_KIND))}
             steps = ("plugins", index, "configuration")
-            configuration = _checked(file, steps, file.check(steps, head | _POD_SECURITY))
+            configuration = _validate_pod_security(file, steps, file.check(steps, head | _POD_SECURITY))
         else:
             named = os.path.join(os.path.dirname(path), plugin["path"])
             own = kube_file.read(named, _POD_SECURITY_KIND, _POD_SECURITY_VERSIONS, _POD_SECURITY)
-            configuration = _checked(own, (), own.value)
+            configuration = _validate_pod_security(own, (), own.value)
         plugins.append({"name": POD_SECURITY, "configuration": configuration})
     return json.dumps(file.value | {"plugins": plugins}, sort_keys=True)
 
 
-def _checked(file: KubeFile, steps: Steps, configuration: dict[str, Any]) -> dict[str, Any]:
+def _validate_pod_security(file: KubeFile, steps: Steps, configuration: dict[str, Any]) -> dict[str, Any]:
     for key, value in configuration.get("defaults", {}).items():
         if key.endswith("-version") and not re.fullmatch(r"latest|v1\.(0|[1-9][0-9]{0,8})", value):
             raise file.error((*steps, "defaults", key), f"must be latest or a version such as v1.34, not {value!r}")
@@ -87,7 +87,7 @@ def check(config: Config) -> None:
             raise Refusal(f"--enable-admission-plugins {name!r} is not supported", hint)
 
 
-def for_server(config: Config, contents: Mapping[str, str]) -> dict[str, dict[str, Any]]:
+def plugin_settings(config: Config, contents: Mapping[str, str]) -> dict[str, dict[str, Any]]:
     """The settings of the plugins that are enabled or configured, by name. contents: from `security.contents`."""
     plugins: dict[str, dict[str, Any]] = {name: {} for name in config.enable_admission_plugins}
     for plugin in json.loads(contents.get("admission_control_config_file", "{}")).get("plugins", []):

@@ -108,7 +108,7 @@ def check(config: Config) -> None:
             raise Refusal(f"--oidc-required-claim names {claim} twice", "remove one of them")
 
 
-def for_server(config: Config, contents: Mapping[str, str]) -> tuple[bytes, Sequence[str]] | None:
+def login_options(config: Config, contents: Mapping[str, str]) -> tuple[bytes, Sequence[str]] | None:
     """The configuration, and the algorithms that tokens may be signed with. contents: from `security.contents`."""
     if config.authentication_config:
         return contents["authentication_config"].encode(), ALGORITHMS
@@ -139,11 +139,11 @@ def _problems(file: Object) -> Problems:
     if len(providers) > PROVIDERS_MAX:
         yield ("jwt",), f"must have at most {PROVIDERS_MAX} items"
     for field in ("url", "discoveryURL"):
-        yield from _repeated(("jwt",), [each["issuer"].get(field) for each in providers], "issuer", field)
+        yield from _check_unique(("jwt",), [each["issuer"].get(field) for each in providers], "issuer", field)
     for index, provider in enumerate(providers):
-        yield from _issuer(("jwt", index, "issuer"), provider["issuer"])
-        yield from _rules(("jwt", index), provider)
-        yield from _mappings(("jwt", index, "claimMappings"), provider)
+        yield from _check_issuer(("jwt", index, "issuer"), provider["issuer"])
+        yield from _check_rules(("jwt", index), provider)
+        yield from _check_mappings(("jwt", index, "claimMappings"), provider)
     if "anonymous" in file:
         why = f"every host chooses its master by {PROBED_PATH}, without credentials"
         paths = [each["path"] for each in file["anonymous"].get("conditions", [])]
@@ -153,7 +153,7 @@ def _problems(file: Object) -> Problems:
             yield ("anonymous", "conditions"), f"must include the path {PROBED_PATH}: {why}"
 
 
-def _repeated(steps: Steps, values: Sequence[Hashable], *field: str) -> Problems:
+def _check_unique(steps: Steps, values: Sequence[Hashable], *field: str) -> Problems:
     for index, value in enumerate(values):
         if value and value in values[:index]:
             yield (*steps, index, *field), f"{json.dumps(value)} is given twice"
@@ -176,7 +176,7 @@ def _issuer_problem(url: str) -> str:
     return "is the issuer of the cluster's own tokens" if url == OWN_ISSUER else _url_problem(url)
 
 
-def _issuer(steps: Steps, issuer: Object) -> Problems:
+def _check_issuer(steps: Steps, issuer: Object) -> Problems:
     if problem := _issuer_problem(issuer["url"]):
         yield (*steps, "url"), problem
     if discovery := issuer.get("discoveryURL"):
@@ -186,7 +186,7 @@ def _issuer(steps: Steps, issuer: Object) -> Problems:
     audiences = issuer["audiences"]
     if "" in audiences:
         yield (*steps, "audiences", audiences.index("")), "must not be empty"
-    yield from _repeated((*steps, "audiences"), audiences)
+    yield from _check_unique((*steps, "audiences"), audiences)
     if len(audiences) > 1 and not issuer.get("audienceMatchPolicy"):
         yield (*steps, "audienceMatchPolicy"), "must be MatchAny for several audiences"
 
@@ -198,7 +198,7 @@ def _claim_or_expression(steps: Steps, given: Object, *, required: bool) -> Prob
         yield steps, "claim or expression is required"
 
 
-def _rules(steps: Steps, provider: Object) -> Problems:
+def _check_rules(steps: Steps, provider: Object) -> Problems:
     for index, rule in enumerate(provider.get("claimValidationRules", [])):
         place = (*steps, "claimValidationRules", index)
         yield from _claim_or_expression(place, rule, required=True)
@@ -207,10 +207,10 @@ def _rules(steps: Steps, provider: Object) -> Problems:
                 yield (*place, other), f"cannot be combined with {field}"
     for rules in ("claimValidationRules", "userValidationRules"):
         for field in ("claim", "expression"):
-            yield from _repeated((*steps, rules), [rule.get(field) for rule in provider.get(rules, [])], field)
+            yield from _check_unique((*steps, rules), [rule.get(field) for rule in provider.get(rules, [])], field)
 
 
-def _mappings(steps: Steps, provider: Object) -> Problems:
+def _check_mappings(steps: Steps, provider: Object) -> Problems:
     mappings = provider["claimMappings"]
     for part in ("username", "groups", "uid"):
         given = mappings.get(part, {})
@@ -220,7 +220,7 @@ def _mappings(steps: Steps, provider: Object) -> Problems:
         if given.get("claim") and part != "uid" and "prefix" not in given:
             yield (*steps, part, "prefix"), 'is required with claim; use "" for none'
     extra = mappings.get("extra", [])
-    yield from _repeated((*steps, "extra"), [each["key"] for each in extra], "key")
+    yield from _check_unique((*steps, "extra"), [each["key"] for each in extra], "key")
     for index, each in enumerate(extra):
         key = re.fullmatch(_EXTRA_KEY, each["key"])
         if key is None or len(key[1]) > 253:
@@ -230,11 +230,11 @@ def _mappings(steps: Steps, provider: Object) -> Problems:
     username = mappings["username"].get("expression", "")
     rules = [rule.get("expression", "") for rule in provider.get("claimValidationRules", [])]
     expressions = [username, *rules, *(each["valueExpression"] for each in extra)]
-    if _selects(username, "email") and not any(_selects(each, "email_verified") for each in expressions):
+    if _uses_claim(username, "email") and not any(_uses_claim(each, "email_verified") for each in expressions):
         problem = "uses claims.email, so it, an extra mapping or a claim validation rule must use claims.email_verified"
         yield (*steps, "username", "expression"), problem
 
 
-def _selects(expression: str, claim: str) -> bool:
+def _uses_claim(expression: str, claim: str) -> bool:
     code = re.sub(_STRINGS_AND_COMMENTS, " ", expression)
     return re.search(rf"(?<![\w.])claims[\s)]*\.\s*\??\s*{claim}\b", code) is not None

@@ -74,7 +74,7 @@ def parse(text: str) -> Url:
     return Url(bucket, key)
 
 
-def of(config: Config) -> dict[str, Any]:
+def from_config(config: Config) -> dict[str, Any]:
     """The flags `--snapshot-s3-...` of a host, by field."""
     return {name: getattr(config, name) for name in FIELDS}
 
@@ -97,11 +97,11 @@ def require_library() -> None:
         raise Refusal("S3 needs the Python package obstore, which is the extra knarr[s3]", hint)
 
 
-def access(values: Mapping[str, Any]) -> Access:
+def load_access(values: Mapping[str, Any]) -> Access:
     """Read the S3 settings. AWS's variables count only without a credentials file. Raises Refusal."""
     endpoint, region, credentials, ca = (values.get(name) or "" for name in FIELDS)
     if credentials:
-        source, keys = credentials, _keys_in(credentials)
+        source, keys = credentials, _read_keys(credentials)
     else:
         source, keys = "the environment", [os.environ.get(name.upper(), "") for name in KEY_NAMES]
         endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL", "")
@@ -119,7 +119,7 @@ def access(values: Mapping[str, Any]) -> Access:
     return Access(endpoint.rstrip("/"), region or DEFAULT_REGION, key_id, secret, token, certificates)
 
 
-def _keys_in(path: str) -> list[str]:
+def _read_keys(path: str) -> list[str]:
     """The keys of the profile `default`, or of the only profile."""
     import configparser
 

@@ -32,7 +32,7 @@ def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
     fields = ("snapshot_dir", *backup_s3_settings.FIELDS)
     if bucket_prefix(config) and any(getattr(config, name) != saved.get(name) for name in fields):
         backup_s3_settings.require_library()
-        backup_s3_settings.access(backup_s3_settings.of(config))
+        backup_s3_settings.load_access(backup_s3_settings.from_config(config))
 
 
 def is_scheduled(config: Config) -> bool:
@@ -70,7 +70,7 @@ def require_free(path: Path, count: int) -> None:
         raise Refusal(message, "free some space there")
 
 
-def require_key_apart(config: Config, uploading: bool = False) -> None:
+def check_key_exposure(config: Config, uploading: bool = False) -> None:
     """Raises Refusal if the key of Secrets is kept outside the data directory, and an unencrypted backup or the draft
     of an upload would copy it there."""
     key, data_dir = config.encryption_provider_config, config.paths.data_dir.resolve()

@@ -29,7 +29,7 @@ KEYS = {each.key: each for each in (declarations.DATA_DIR, *declarations.JOIN, *
 SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
 # The names of some settings in k3s and kubelet. For these, the most similar key would be a wrong suggestion.
-OTHER_NAMES = {
+FOREIGN_KEYS = {
     "node-label": "labels",
     "node-labels": "labels",
     "node-taint": "taints",
@@ -64,20 +64,20 @@ def read(path: str, only: Setting | None = None) -> ConfigFile:
     """Read a file. With `only`, all other settings are skipped, even invalid ones. Raises Refusal."""
     found = ConfigFile(path)
     for key_node, node in entries(path):
-        with locating(path, key_node):
+        with locate_errors(path, key_node):
             key = scalar("a key", key_node)
-            if only is not None and nearest(key) != only.key:
+            if only is not None and nearest_key(key) != only.key:
                 continue
             section = section_entries(node) if key == SECTION else None
         if section is None:
-            add(found, "", key_node, node)
+            add_entry(found, "", key_node, node)
         for inner_key, inner in section or ():
-            add(found, f"{SECTION}.", inner_key, inner)
+            add_entry(found, f"{SECTION}.", inner_key, inner)
     return found
 
 
 @contextmanager
-def locating(path: str, node: YamlNode) -> Iterator[None]:
+def locate_errors(path: str, node: YamlNode) -> Iterator[None]:
     try:
         yield
     except Refusal as error:
@@ -92,9 +92,9 @@ def section_entries(node: YamlNode) -> list[tuple[YamlNode, YamlNode]]:
     return node.entries
 
 
-def add(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode) -> None:
+def add_entry(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode) -> None:
     directory = os.path.dirname(found.path)
-    with locating(found.path, key_node):
+    with locate_errors(found.path, key_node):
         key = prefix + scalar("a key", key_node)
         setting = setting_of(key)
         if setting.field in found.lines:
@@ -105,13 +105,13 @@ def add(found: ConfigFile, prefix: str, key_node: YamlNode, node: YamlNode) -> N
             return
     endpoints = []
     for item in node.items if node.kind == "sequence" else [node]:
-        with locating(found.path, item):
+        with locate_errors(found.path, item):
             if not is_null(item):
                 endpoints.append(endpoint_of(setting, item, directory))
     found.values[setting.field] = tuple(endpoints) or (log_config.NONE,)
 
 
-def spelling(key: str) -> str:
+def documented_key(key: str) -> str:
     """How the manual writes the key of a flag."""
     return re.sub(f"^{SECTION}-", f"{SECTION}.", key)
 
@@ -152,17 +152,17 @@ def setting_of(key: str) -> Setting:
         return setting
     if key in COMMAND_LINE_ONLY:
         raise Refusal(f"{key} cannot be set in a file", f"use --{key} on the command line")
-    similar = spelling(nearest(key, cutoff=0) or "")
+    similar = documented_key(nearest_key(key, cutoff=0) or "")
     raise Refusal(f"unknown key {key!r}", f"the nearest valid key is {similar}; `knarr join --help` lists them all")
 
 
-def nearest(key: str, cutoff: float = 0.7) -> str | None:
+def nearest_key(key: str, cutoff: float = 0.7) -> str | None:
     """The most similar valid key, if its similarity (0 to 1) reaches the cutoff."""
     if key in KEYS:
         return key
     import difflib
 
-    return OTHER_NAMES.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
+    return FOREIGN_KEYS.get(key) or next(iter(difflib.get_close_matches(key.lower(), KEYS, 1, cutoff)), None)
 
 
 def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
@@ -171,7 +171,7 @@ def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
         return tuple(items_of(setting, node))
     if setting.type == "endpoint" and (node.text or node.items or node.entries) and not is_null(node):
         return endpoint_of(setting, node, directory)
-    key = spelling(setting.key)
+    key = documented_key(setting.key)
     text = scalar(key, node)
     if is_null(node) or not text:
         raise Refusal(f"{key} has no value", "give it one, or remove the line")
@@ -191,7 +191,7 @@ def value_of(setting: Setting, node: YamlNode, directory: str) -> Any:
 
 def endpoint_of(setting: Setting, node: YamlNode, directory: str) -> str:
     """A receiver of logs, which is text as on the command line, or a mapping of `url` and options."""
-    key = spelling(setting.key)
+    key = documented_key(setting.key)
     try:
         if node.kind != "mapping":
             text = scalar(key, node)

@@ -274,7 +274,7 @@ class Config:
         "Resources that pods cannot request, such as cpu=500m,memory=1Gi.",
         default=(),
         separator="=",
-        check=node_settings.reserved,
+        check=node_settings.parse_reserved,
     )
     eviction_hard: tuple[str, ...] = setting(
         "list",
@@ -282,7 +282,7 @@ class Config:
         "When the node evicts pods, such as 'memory.available<500Mi,nodefs.available<5%'.",
         default=(),
         separator="<",
-        check=node_settings.thresholds,
+        check=node_settings.parse_thresholds,
     )
     volumes_dir: str | None = setting(
         "path",

@@ -18,9 +18,9 @@ HINTS = {
 }
 
 
-def checked(config: Config) -> Config:
+def validate(config: Config) -> Config:
     """The settings with the endpoints in canonical form. Raises Refusal."""
-    found, receivers = store(config), forward(config)
+    found, receivers = store_endpoint(config), forward_endpoints(config)
     if len(receivers) > RECEIVERS_MAX:
         raise Refusal(f"--logs-forward has more than {RECEIVERS_MAX} receivers", "let a collector distribute the logs")
     urls = [each.url for each in receivers]
@@ -36,27 +36,27 @@ def log_settings(config: Config) -> LogSettings:
         collect=config.logs_collect,
         max_age_seconds=parse_log_age(config.logs_max_age),
         max_bytes=int(quantity(config.logs_max_size)),
-        store=store(config),
-        forward=forward(config),
+        store=store_endpoint(config),
+        forward=forward_endpoints(config),
     )
 
 
-def store(config: Config) -> LogEndpoint | None:
+def store_endpoint(config: Config) -> LogEndpoint | None:
     if config.logs_store in ("", NONE):
         return None
-    found = endpoint("logs-store", config.logs_store)
+    found = parse_endpoint("logs-store", config.logs_store)
     if not found.uses_http:
         raise Refusal(f"--logs-store {found.url} is not an HTTP URL", HINTS["logs-store"])
     return found
 
 
-def forward(config: Config) -> tuple[LogEndpoint, ...]:
+def forward_endpoints(config: Config) -> tuple[LogEndpoint, ...]:
     if config.logs_forward == (NONE,):
         return ()
-    return tuple(endpoint("logs-forward", text) for text in config.logs_forward)
+    return tuple(parse_endpoint("logs-forward", text) for text in config.logs_forward)
 
 
-def endpoint(key: str, text: str) -> LogEndpoint:
+def parse_endpoint(key: str, text: str) -> LogEndpoint:
     try:
         return LogEndpoint.parse(text)
     except ValueError as cause:
@@ -66,8 +66,8 @@ def endpoint(key: str, text: str) -> LogEndpoint:
 def check_files(config: Config, before: Config | None) -> None:
     """Raises Refusal if a new endpoint's files cannot be used. A file that is lost later must not keep the host down;
     `knarr status` shows that."""
-    known = () if before is None else (store(before), *forward(before))
-    for flag, endpoints in (("--logs-store", (store(config),)), ("--logs-forward", forward(config))):
+    known = () if before is None else (store_endpoint(before), *forward_endpoints(before))
+    for flag, endpoints in (("--logs-store", (store_endpoint(config),)), ("--logs-forward", forward_endpoints(config))):
         for each in endpoints:
             if each is None or each in known or not each.options():
                 continue

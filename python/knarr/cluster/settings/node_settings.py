@@ -21,11 +21,11 @@ SIGNALS = (
 _LABEL = re.compile(r"[a-z0-9_][a-z0-9_-]{0,62}")
 
 
-def reserved(items: Iterable[str]) -> dict[str, str]:
+def parse_reserved(items: Iterable[str]) -> dict[str, str]:
     """RESOURCE=QUANTITY as quantities by resource. Raises Refusal."""
-    found = pairs("--system-reserved", items, "=", RESOURCES)
+    found = parse_pairs("--system-reserved", items, "=", RESOURCES)
     for name, amount in found.items():
-        if not is_amount(amount, fractional=name == "cpu"):
+        if not is_quantity(amount, fractional=name == "cpu"):
             raise Refusal(
                 f"--system-reserved {name}: {amount!r} is not a valid amount",
                 "use one such as cpu=500m or memory=512Mi",
@@ -33,11 +33,11 @@ def reserved(items: Iterable[str]) -> dict[str, str]:
     return found
 
 
-def thresholds(items: Iterable[str]) -> dict[str, str]:
+def parse_thresholds(items: Iterable[str]) -> dict[str, str]:
     """SIGNAL<AMOUNT as quantities or percentages by signal. Raises Refusal."""
-    found = pairs("--eviction-hard", items, "<", SIGNALS)
+    found = parse_pairs("--eviction-hard", items, "<", SIGNALS)
     for name, amount in found.items():
-        if not is_amount(amount) and not re.fullmatch(r"[0-9]{1,2}(\.[0-9]+)?%", amount):
+        if not is_quantity(amount) and not re.fullmatch(r"[0-9]{1,2}(\.[0-9]+)?%", amount):
             raise Refusal(
                 f"--eviction-hard {name}: {amount!r} is not a valid amount",
                 "use a quantity such as 500Mi, or a percentage below 100%; 0% turns the signal off",
@@ -50,7 +50,7 @@ def stub_domains(items: Iterable[str], cluster_domain: str, cluster_dns: str) ->
     found: dict[str, list[tuple[str, int]]] = {}
     for item in items:
         name, _, text = (part.strip() for part in item.partition("="))
-        domain, server, flag = name.lower().removesuffix("."), _server(text), f"--dns-stub-domains {item!r}"
+        domain, server, flag = name.lower().removesuffix("."), _parse_server(text), f"--dns-stub-domains {item!r}"
         if not server or len(domain) > 253 or not all(_LABEL.fullmatch(label) for label in domain.split(".")):
             hint = "use DOMAIN=ADDRESS[:PORT], such as corp.example=192.0.2.53; repeat the domain for each server"
             raise Refusal(f"{flag} is invalid", hint)
@@ -62,7 +62,7 @@ def stub_domains(items: Iterable[str], cluster_domain: str, cluster_dns: str) ->
     return found
 
 
-def _server(text: str) -> tuple[str, int] | None:
+def _parse_server(text: str) -> tuple[str, int] | None:
     with_port = re.fullmatch(r"(?:([0-9.]+)|\[(.+)\]):([0-9]{1,5})", text)
     address, port = (with_port[1] or with_port[2], int(with_port[3])) if with_port else (text, 53)
     try:
@@ -71,7 +71,7 @@ def _server(text: str) -> tuple[str, int] | None:
         return None
 
 
-def pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str]) -> dict[str, str]:
+def parse_pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str]) -> dict[str, str]:
     found = {}
     for item in items:
         name, separated, value = (part.strip() for part in item.partition(separator))
@@ -83,7 +83,7 @@ def pairs(flag: str, items: Iterable[str], separator: str, names: Sequence[str])
     return found
 
 
-def is_amount(text: str, fractional: bool = False, least: int = 0) -> bool:
+def is_quantity(text: str, fractional: bool = False, least: int = 0) -> bool:
     """Whether this is a quantity that fits 64 bits. Only CPUs have thousandths: `memory=500m` is a typing error."""
     from knarr.kits.text.quantity import QUANTITY_MAX, quantity  # loads `decimal`, which a supervisor rarely needs
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.node_settings import duration_seconds, is_amount
+from knarr.cluster.settings.node_settings import duration_seconds, is_quantity
 from knarr.kits.crypto import age_keys
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ def check_recipients(recipients: Iterable[str]) -> None:
 
 
 def check_store_quota(text: str) -> None:
-    if not is_amount(text, least=SIZE_BYTES_MIN):
+    if not is_quantity(text, least=SIZE_BYTES_MIN):
         raise Refusal(
             f"--store-quota {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi",
             "use one such as 512Mi or 2Gi",
@@ -109,7 +109,7 @@ def check_store_quota(text: str) -> None:
 
 
 def check_log_size(text: str) -> None:
-    if not is_amount(text, least=SIZE_BYTES_MIN):
+    if not is_quantity(text, least=SIZE_BYTES_MIN):
         raise Refusal(
             f"--logs-max-size {text!r} is not a size of at least {SIZE_BYTES_MIN >> 20}Mi",
             "use one such as 500Mi or 2Gi",

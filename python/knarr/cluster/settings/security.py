@@ -51,7 +51,7 @@ def contents(config: Config) -> dict[str, str]:
     return {field: saved.get((field, path)) or _read(field, path) for field, path in _files(config).items()}
 
 
-def shared(config: Config) -> dict[str, Any]:
+def shared_settings(config: Config) -> dict[str, Any]:
     """What a joining master inherits, by key: the values that are set. A file is given by its content, and a path in
     the data directory is relative to it. Raises Refusal."""
     found, files = {}, contents(config)
@@ -82,10 +82,10 @@ def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[s
     return sorted(key for key in {*ours, *theirs} if ours.get(key) != theirs.get(key))
 
 
-def inherited(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, bytes]]:
+def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, bytes]]:
     """The values (by field) and the files (by relative path) that a joining master inherits from the cluster's
     `shared_settings`. Raises Refusal if the host was given other settings, or does not know one."""
-    own = shared(config)
+    own = shared_settings(config)
     known = {each.key: each for each in SECURITY}
     values: dict[str, Any] = {}
     files: dict[str, bytes] = {}

@@ -18,7 +18,7 @@ MEMORY_PER_BYTE: Final = 4
 NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
 
 
-def own_bytes(config: Config) -> int:
+def quota_bytes(config: Config) -> int:
     """The quota that this master allows. Call it in the server's process, whose limits count."""
     from knarr.kits.system.memory_limit import memory_limit
     from knarr.kits.text.quantity import quantity, whole
@@ -39,7 +39,7 @@ def lines(cluster: Mapping[str, Any]) -> list[str]:
     share = quota["used_bytes"] / quota["quota_bytes"]
     state = " (FULL)" if share >= 1 else " (NEARLY FULL)" if share > NEARLY_FULL else ""
     events = f"Events {quota['event_bytes'] // MIB} of {quota['event_bytes_max'] // MIB} MiB"
-    return [f"quota       {_use(quota)}{state}, {_origin(quota)}; {events}"]
+    return [f"quota       {_format_usage(quota)}{state}, {_origin(quota)}; {events}"]
 
 
 def problem(cluster: Mapping[str, Any]) -> Refusal | None:
@@ -50,12 +50,12 @@ def problem(cluster: Mapping[str, Any]) -> Refusal | None:
     name = quota["master"]
     more = f"raise --store-quota on {name}" if quota["is_set"] else f"give {name} more memory"
     return Refusal(
-        f"the store is full and accepts no new objects: {_use(quota)}, {_origin(quota)}",
+        f"the store is full and accepts no new objects: {_format_usage(quota)}, {_origin(quota)}",
         f"{more} and restart it, or stop the client that fills the store and delete its objects (docs/limits.md)",
     )
 
 
-def _use(quota: Mapping[str, Any]) -> str:
+def _format_usage(quota: Mapping[str, Any]) -> str:
     return f"{quota['used_bytes'] // MIB} of {quota['quota_bytes'] // MIB} MiB"
 
 

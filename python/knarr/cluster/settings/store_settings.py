@@ -19,7 +19,7 @@ SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")
 PREFIX = re.compile(r"(/[-A-Za-z0-9_.]+)+")
 FILES = ("store_ca", "store_cert", "store_key")
-EXTERNAL = ("store", "store_cluster", *FILES)  # the fields that an embedded store leaves at their defaults
+ETCD_FIELDS = ("store", "store_cluster", *FILES)  # the fields that an embedded store leaves at their defaults
 
 
 def members(config: Config) -> list[str]:
@@ -83,7 +83,7 @@ def connection(config: Config) -> dict[str, Any]:
     }
 
 
-def refuse(config: Config) -> None:
+def check_etcd(config: Config) -> None:
     """Report an etcd that cannot be used before anything is written. Raises Refusal."""
     if not config.store or not config.master:
         return
@@ -105,7 +105,7 @@ def refuse(config: Config) -> None:
 HINT = "check --store, --store-ca, --store-cert, --store-key and --store-prefix"
 
 
-def told(config: Config) -> dict[str, Any]:
+def settings_for_joining(config: Config) -> dict[str, Any]:
     """The etcd settings and file contents that a joining master inherits. Raises OSError."""
     if not config.store:
         return {}

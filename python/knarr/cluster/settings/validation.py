@@ -27,7 +27,7 @@ NODES_BITS_MAX = 16
 """A cluster can have at most 2^16 node ranges, as in Kubernetes."""
 
 
-def checked(config: Config) -> Config:
+def validate(config: Config) -> Config:
     """The validated settings, or a Refusal that names the flag and its valid values."""
     for setting in declarations.HOST:
         check_setting(setting, config)
@@ -45,7 +45,7 @@ def checked(config: Config) -> Config:
     check_access(config)
     backup_settings.check(config)
     config = dataclasses.replace(
-        checked_ranges(log_config.checked(config)),
+        validate_ranges(log_config.validate(config)),
         cluster_domain=parse_domain(config.cluster_domain),
         service_node_port_range="{}-{}".format(*config.node_ports),
     )
@@ -98,7 +98,7 @@ def saved_volumes_dir(config: Config) -> object:
         return None
 
 
-def checked_ranges(config: Config) -> Config:
+def validate_ranges(config: Config) -> Config:
     """The settings with the node's address and the address ranges in canonical form. Raises Refusal."""
     address = ipaddress.ip_address(config.node_ip)
     cluster = parse_network("--cluster-cidr", config.cluster_cidr)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from knarr.cluster.backup import backup_state
 from knarr.cluster.backup.backup_state import State
 from knarr.cluster.config import Config
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.cluster.supervision.processes import role_of
@@ -29,8 +29,10 @@ def status(config: Config) -> dict[str, Any] | None:
     is_gone, prefix = False, backup_settings.bucket_prefix(config)
     if backup_settings.is_scheduled(config):
         started = now - server.age_seconds() if server else now
-        due = backup_state.scheduled(config, state, started, now)
-        failure, is_gone = _inspect_bucket(config, state, prefix) if prefix else (_obstacle(config, state), False)
+        due = backup_state.next_backup_time(config, state, started, now)
+        failure, is_gone = (
+            _inspect_bucket(config, state, prefix) if prefix else (_directory_problem(config, state), False)
+        )
         if not prefix and not failure and last and os.path.dirname(last.path) == str(backup_settings.directory(config)):
             is_gone = not os.path.lexists(last.path)  # only this directory is known to respond
         if failure is None and state.error:
@@ -38,7 +40,7 @@ def status(config: Config) -> dict[str, Any] | None:
                 f"the last backup failed: {state.error}", f"{state.hint}; then make one with `knarr snapshot save`"
             )
         if failure is None and backup_state.is_overdue(config, state, started, now):
-            failure = Refusal(f"the backup is {_duration(now - due)} late", f"see {config.paths.log('server')}")
+            failure = Refusal(f"the backup is {_format_duration(now - due)} late", f"see {config.paths.log('server')}")
     return {
         "directory": str(prefix or backup_settings.directory(config)),
         "schedule": config.snapshot_schedule_cron,
@@ -50,7 +52,7 @@ def status(config: Config) -> dict[str, Any] | None:
     }
 
 
-def _obstacle(config: Config, state: State) -> Refusal | None:
+def _directory_problem(config: Config, state: State) -> Refusal | None:
     """What is wrong with the directory now. A network file system may block for ever, hence the thread."""
     directory = backup_settings.directory(config)
     found: list[Refusal | None] = []
@@ -58,14 +60,14 @@ def _obstacle(config: Config, state: State) -> Refusal | None:
     def inspect() -> None:
         last = state.backups[-1] if state.backups else None
         try:
-            backup_settings.require_key_apart(config)
+            backup_settings.check_key_exposure(config)
             existing = next(each for each in (directory, *directory.parents) if each.exists())
             if not existing.is_dir() or not os.access(existing, os.W_OK):
                 raise Refusal(f"{existing} is not a writable directory", "change that, or --snapshot-dir")
             backup_settings.require_space(config, existing, last.size if last else 1)
             found.append(None)
         except (Refusal, OSError) as cause:
-            refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, directory)
+            refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, directory)
             found.append(Refusal(f"no backup can be made: {refusal.message}", refusal.hint))
 
     thread = threading.Thread(target=inspect, daemon=True)
@@ -81,13 +83,13 @@ def _inspect_bucket(config: Config, state: State, prefix: Url) -> tuple[Refusal 
     last = state.backups[-1] if state.backups else None
     try:
         backup_s3_settings.require_library()
-        backup_settings.require_key_apart(config, uploading=True)
+        backup_settings.check_key_exposure(config, uploading=True)
         backup_settings.require_space(config, config.paths.data_dir, last.size if last else 1)
         if config.snapshot_s3_credentials is None:  # the keys are in the server's environment, which may not be ours
             return None, False
-        found = Bucket(prefix.bucket, backup_s3_settings.of(config), BUCKET_SECONDS_MAX).objects(prefix)
+        found = Bucket(prefix.bucket, backup_s3_settings.from_config(config), BUCKET_SECONDS_MAX).objects(prefix)
     except (Refusal, OSError) as cause:
-        refusal = cause if isinstance(cause, Refusal) else refused_by_machine(cause, config.data_dir)
+        refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
         return Refusal(f"no backup can be made: {refusal.message}", refusal.hint), False
     if last is None or os.path.dirname(last.path) != str(prefix):
         return None, False
@@ -99,8 +101,10 @@ def lines(found: dict[str, Any] | None) -> list[str]:
         return []
     last, due = found["last"], found["nextInSeconds"]
     gone = ", which is GONE" if found["lastIsGone"] else ""
-    parts = [f"{_duration(last['ageSeconds'])} ago, {last['file']}{gone}" if last else "none yet"]
-    parts.append("FAILING" if found["problem"] else "not scheduled" if due is None else f"next in {_duration(due)}")
+    parts = [f"{_format_duration(last['ageSeconds'])} ago, {last['file']}{gone}" if last else "none yet"]
+    parts.append(
+        "FAILING" if found["problem"] else "not scheduled" if due is None else f"next in {_format_duration(due)}"
+    )
     return [f"backup      {parts[0]} ({parts[1]})"]
 
 
@@ -108,7 +112,7 @@ def problem(found: dict[str, Any] | None) -> Refusal | None:
     return Refusal(**found["problem"]) if found and found["problem"] else None
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for unit, size in (("d", 86400), ("h", 3600), ("m", 60)):
         if seconds >= 2 * size:
             return f"{int(seconds // size)}{unit}"

@@ -17,13 +17,13 @@ from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
 from knarr.cluster.status import audit_status, backup_status, login_status, master_status, security_status
 from knarr.cluster.supervision import failures
-from knarr.cluster.supervision.processes import called, containerd_of, read_state
+from knarr.cluster.supervision.processes import containerd_of, find_by_command_line, read_state
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.process import Process
 from knarr.kits.text.timestamps import format_time
 
 FULL_BYTES = 1 << 20  # with less free space, a disk counts as full
-START = "start it with `knarr up`"
+START_HINT = "start it with `knarr up`"
 
 
 def status(config: Config) -> dict[str, Any]:
@@ -39,7 +39,7 @@ def status(config: Config) -> dict[str, Any]:
         "pressures": admin_client.pressures(conditions),
     }
     node = {"name": config.node_name, "address": config.node_ip, "ready": not problems["reason"]}
-    cause = next(filter(None, _causes(config, roles["supervisor"]["running"])), None)
+    cause = next(filter(None, _root_causes(config, roles["supervisor"]["running"])), None)
     return {
         "version": str(BUILD),
         "dataDir": config.data_dir,
@@ -49,7 +49,7 @@ def status(config: Config) -> dict[str, Any]:
         "kubeconfig": config.admin_kubeconfig if config.master else None,
         "ready": ready,
         **({"why": why} if why else {}),
-        **({"rejected": True} if why == admin_client.REJECTED else {}),
+        **({"rejected": True} if why == admin_client.CERTIFICATE_REJECTED else {}),
         **({"cause": {"message": cause.message, "hint": cause.hint}} if cause else {}),
         "roles": roles,
         "certificates": _expiry_dates(config),
@@ -86,7 +86,7 @@ def problem(found: dict[str, Any]) -> Refusal | None:
     )
 
 
-def _causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
+def _root_causes(config: Config, is_running: bool) -> Iterator[Refusal | None]:
     """The problems that cause other failures, the most basic first."""
     yield _address_problem(config, is_running)
     yield _space_problem(config)
@@ -110,7 +110,7 @@ def _address_problem(config: Config, is_running: bool) -> Refusal | None:
     current = startup.detected_address(config)
     if current is None:
         return Refusal(f"{lost}, and no other one was found", "connect the network, or name an address with --node-ip")
-    return Refusal(f"{lost}; it now has {current}", "wait a minute: knarr moves there" if is_running else START)
+    return Refusal(f"{lost}; it now has {current}", "wait a minute: knarr moves there" if is_running else START_HINT)
 
 
 def _space_problem(config: Config) -> Refusal | None:
@@ -136,17 +136,19 @@ def _saved_refusal(config: Config, is_running: bool) -> Refusal | None:
     if str(config.paths.pki) in message:  # those files have just passed their check, so somebody has repaired them
         return None
     starts = any(command in hint for command in ("knarr up", "knarr join"))
-    return Refusal(f"the last start failed: {message}", hint if starts else f"{hint}; then {START}" if hint else START)
+    return Refusal(
+        f"the last start failed: {message}", hint if starts else f"{hint}; then {START_HINT}" if hint else START_HINT
+    )
 
 
 def _process_problem(found: dict[str, Any]) -> Refusal | None:
     down = [name for name, role in found["roles"].items() if not role["running"]]
     if len(down) == len(found["roles"]):
-        return Refusal("nothing is running here", START)
+        return Refusal("nothing is running here", START_HINT)
     if found.get("rejected"):
-        return Refusal(admin_client.REJECTED, JOIN_AS_MASTER if found["role"] == "master" else JOIN_AGAIN)
+        return Refusal(admin_client.CERTIFICATE_REJECTED, JOIN_AS_MASTER if found["role"] == "master" else JOIN_AGAIN)
     if down:
-        hint = START if "supervisor" in down else f"see {found['dataDir']}/logs"
+        hint = START_HINT if "supervisor" in down else f"see {found['dataDir']}/logs"
         return Refusal(f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running", hint)
     return None
 
@@ -157,7 +159,7 @@ def _api_problem(found: dict[str, Any]) -> Refusal | None:
             return Refusal(f"etcd at {each['address']}: {each['problem']}", "see the logs of that etcd")
     standing = found["cluster"].get("standing", {})
     if standing.get("removed"):
-        return store_guard.removed()
+        return store_guard.removed_error()
     if found["members"] and standing["leader"] is None:
         hint = (
             "start the other masters; if their addresses have changed, see `knarr member move --help`."
@@ -200,24 +202,28 @@ def _silent_members(found: dict[str, Any]) -> Refusal | None:
 
 def _roles(config: Config) -> dict[str, dict[str, Any]]:
     state = read_state(config)
-    supervisor = Process.from_json(state.get("supervisor")) or next(iter(called("up", config.data_dir)), None)
-    roles = {"supervisor": described(supervisor, 0)}
+    supervisor = Process.from_json(state.get("supervisor")) or next(
+        iter(find_by_command_line("up", config.data_dir)), None
+    )
+    roles = {"supervisor": describe_process(supervisor, 0)}
     if supervisor and state:
         roles["supervisor"]["version"] = state.get("version", "")
     for name in config.processes:
         entry = state.get("roles", {}).get(name, {})
         recorded = Process.from_json(entry)
-        roles[name] = described(recorded or next(iter(called(name, config.data_dir)), None), entry.get("restarts", 0))
+        roles[name] = describe_process(
+            recorded or next(iter(find_by_command_line(name, config.data_dir)), None), entry.get("restarts", 0)
+        )
         if recorded and not entry.get("ready"):
-            roles[name]["starting"] = failures.last_words(config.paths.log(name))
+            roles[name]["starting"] = failures.last_log_line(config.paths.log(name))
         elif recorded:
             roles[name]["version"] = entry.get("version", "")
     if config.runtime == "cri" and config.cri is None:
-        roles["containerd"] = described(containerd_of(config), 0)
+        roles["containerd"] = describe_process(containerd_of(config), 0)
     return roles
 
 
-def described(process: Process | None, restarts: int) -> dict[str, Any]:
+def describe_process(process: Process | None, restarts: int) -> dict[str, Any]:
     """One role as `knarr status` shows it."""
     return {
         "pid": process.pid if process else None,
@@ -239,6 +245,6 @@ def _expiry_dates(config: Config) -> dict[str, str]:
 
 def _rotation(config: Config) -> rotation_state.Rotation | None:
     try:
-        return rotation_state.own(config.paths.pki)
+        return rotation_state.read_local(config.paths.pki)
     except OSError:  # the check of the certificates reports it
         return None

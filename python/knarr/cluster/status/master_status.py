@@ -52,7 +52,7 @@ def problem(found: Sequence[dict[str, str]]) -> Refusal | None:
 def group_problem(config: Config) -> Refusal | None:
     """Reports a node that reaches only masters of earlier groups."""
     record = None if config.master else group_record.read(config)
-    found = peers.ask(config, masters.known(config)) if record else []
+    found = peers.probe(config, masters.known_addresses(config)) if record else []
     if record is None or not found or any(record.group.admits(each.group) for each in found):
         return None
     return Refusal(
@@ -64,7 +64,9 @@ def group_problem(config: Config) -> Refusal | None:
 def clock_problem(config: Config) -> Refusal | None:
     """Reports a clock that differs from those of all other masters that respond. If one agrees, the wrong clock is
     another host's."""
-    others = [each for each in masters.known(config) if not config.master or f"https://{each}" != config.server_url]
+    others = [
+        each for each in masters.known_addresses(config) if not config.master or f"https://{each}" != config.server_url
+    ]
     return _clock_problem(config, _clock_differences(others).values())
 
 
@@ -92,7 +94,7 @@ def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | No
     ahead = min(differences, key=abs, default=0.0)
     if abs(ahead) <= CLOCK_SECONDS_MAX:
         return None
-    how = f"{_duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
+    how = f"{_format_duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
     return Refusal(f"this host's clock is {how} that of the {'other ' * config.master}masters", SET_CLOCK)
 
 
@@ -105,7 +107,7 @@ async def _seconds_ahead(address: str) -> float | None:
     return time.time() - theirs.timestamp() if theirs else None
 
 
-def _duration(seconds: float) -> str:
+def _format_duration(seconds: float) -> str:
     for unit, size in (("days", 86400), ("hours", 3600), ("minutes", 60)):
         if seconds >= 2 * size:
             return f"{seconds / size:.0f} {unit}"

@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from knarr.cluster.api.admin_client import REJECTED, node_conditions, why_not_ready, why_unavailable
+from knarr.cluster.api.admin_client import CERTIFICATE_REJECTED, node_conditions, why_not_ready, why_unavailable
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
-from knarr.cluster.supervision.failures import last_words, saved_refusals
+from knarr.cluster.supervision.failures import last_log_line, saved_refusals
 from knarr.cluster.supervision.processes import containerd_of, read_state, role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
@@ -47,7 +47,7 @@ def await_ready(
         nonlocal checked_at
         if cause := next(filter(None, map(starting, config.processes)), ""):
             if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # A rejected agent would wait forever.
-                _refuse_if_shut_out(config)
+                _check_access(config)
                 checked_at = time.monotonic()
             return cause
         return why_not_ready(node_conditions(config)) if announced() else "the supervisor is starting"
@@ -64,7 +64,7 @@ def await_ready(
     say(f"node {config.node_name} is Ready")
 
 
-def _refuse_if_shut_out(config: Config) -> None:
+def _check_access(config: Config) -> None:
     """Raises Refusal if this host's clock or certificates keep it from the masters. Its roles go on trying, and so
     recover when the clock is set."""
     if not (why := why_unavailable(config, "/readyz")):
@@ -74,8 +74,8 @@ def _refuse_if_shut_out(config: Config) -> None:
 
     if problem := master_status.clock_problem(config) or credentials.certificate_problem(config):
         raise problem
-    if why == REJECTED:
-        raise Refusal(REJECTED, JOIN_AS_MASTER if config.master else JOIN_AGAIN)
+    if why == CERTIFICATE_REJECTED:
+        raise Refusal(CERTIFICATE_REJECTED, JOIN_AS_MASTER if config.master else JOIN_AGAIN)
 
 
 def _why_starting(config: Config, role: str) -> str:
@@ -85,4 +85,4 @@ def _why_starting(config: Config, role: str) -> str:
         return f"{role} has not been started yet"
     if entry.get("ready") and Process.from_json(entry):
         return ""
-    return f"{role} is starting: {last_words(config.paths.log(role))}"
+    return f"{role} is starting: {last_log_line(config.paths.log(role))}"

@@ -42,7 +42,7 @@ def forget_refusal(config: Config, name: str | None = None) -> None:
         _write(config, {each: refusal for each, refusal in saved.items() if name not in (None, each)})
 
 
-def last_words(log: Path) -> str:
+def last_log_line(log: Path) -> str:
     """The last line of a log that is not part of a Rust backtrace."""
     try:
         with log.open("rb") as file:

@@ -10,10 +10,10 @@ import time
 
 from knarr.cluster import address, startup
 from knarr.cluster.config import Config
-from knarr.cluster.pki.prepare import alone, forget_previous_address
-from knarr.cluster.settings.validation import checked
+from knarr.cluster.pki.prepare import forget_previous_address, lock_directory
+from knarr.cluster.settings.validation import validate
 
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 SETTLE_SECONDS = 10.0  # how long a new address must last; a link that comes back with its old one changes nothing
 JUMP_SECONDS_MIN = 60.0  # tokens and certificates tolerate less than this
 
@@ -67,8 +67,8 @@ class AddressWatch:
 def move(config: Config, node_ip: str) -> Config:
     """Save the settings with a new address. The roles get new certificates after they restart. Raises Refusal,
     OSError."""
-    moved = checked(dataclasses.replace(config, node_ip=node_ip))
-    with alone(config.paths.data_dir):
+    moved = validate(dataclasses.replace(config, node_ip=node_ip))
+    with lock_directory(config.paths.data_dir):
         forget_previous_address(moved)
         moved.save()
     return moved

@@ -21,9 +21,9 @@ from knarr.kits.system import netns
 from knarr.network import claim
 
 
-def refuse(config: Config) -> None:
+def check_available(config: Config) -> None:
     """Refuse to start a node if another one uses this namespace, or if this node uses another one. Raises Refusal."""
-    here, inode = netns.own_inode(), recorded(config)
+    here, inode = netns.own_inode(), recorded_inode(config)
     if inode not in (None, here) and (there := find(config)) is not None:
         os.close(there)
         path = next(iter(netns.mounted(inode or 0)), "")
@@ -39,7 +39,7 @@ def refuse(config: Config) -> None:
 
 
 @contextmanager
-def claimed(config: Config) -> Iterator[None]:
+def hold_claim(config: Config) -> Iterator[None]:
     """Record that this process is the agent of the node in this network namespace. Raises Refusal."""
     paths = config.paths
     write_private(paths.node_netns, f"{netns.own_inode()}\n".encode())
@@ -52,7 +52,7 @@ def claimed(config: Config) -> Iterator[None]:
         yield
 
 
-def recorded(config: Config) -> int | None:
+def recorded_inode(config: Config) -> int | None:
     """The inode of the node's last known namespace; None if no agent has run since `down`."""
     try:
         return int(config.paths.node_netns.read_text())
@@ -63,7 +63,7 @@ def recorded(config: Config) -> int | None:
 def find(config: Config) -> int | None:
     """A descriptor of the node's network namespace, which the caller must close; None if the namespace is gone or
     cannot be found."""
-    inode = recorded(config)
+    inode = recorded_inode(config)
     descriptor = netns.find(inode) if inode is not None else None
     if descriptor is None:
         return None
@@ -76,7 +76,7 @@ def find(config: Config) -> int | None:
 
 
 @contextmanager
-def inside(descriptor: int | None) -> Iterator[None]:
+def enter(descriptor: int | None) -> Iterator[None]:
     """Runs in the node's network namespace, or in an empty one if that is gone. The plugins that delete a pod's network
     need one, and must not see the rules of others."""
     if descriptor is None:

@@ -17,7 +17,7 @@ from typing import Any
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
 
-VARIABLE = "KNARR_NOTIFY_FD"
+FD_VARIABLE = "KNARR_NOTIFY_FD"
 HELD_VARIABLE = "KNARR_HELD"
 
 
@@ -29,22 +29,22 @@ def wait_for_server() -> None:
             os.dup2(nothing.fileno(), 0)
 
 
-def awaited() -> bool:
+def is_supervised() -> bool:
     """Whether a supervisor waits for this process's report."""
-    return VARIABLE in os.environ
+    return FD_VARIABLE in os.environ
 
 
-def ready() -> None:
+def report_ready() -> None:
     send({"ready": True, "version": str(BUILD)})
 
 
-def refused(refusal: Refusal) -> None:
+def report_refusal(refusal: Refusal) -> None:
     """Report that this role cannot start, and that a restart would not help."""
     send({"refused": refusal.message, "hint": refusal.hint})
 
 
 def send(message: dict[str, Any]) -> None:
-    descriptor = os.environ.pop(VARIABLE, None)
+    descriptor = os.environ.pop(FD_VARIABLE, None)
     if descriptor is None:
         return
     try:

@@ -61,7 +61,7 @@ def role_of(config: Config, role: str) -> Process | None:
     return Process.from_json(read_state(config).get("roles", {}).get(role))
 
 
-def called(role: str, directory: str) -> list[Process]:
+def find_by_command_line(role: str, directory: str) -> list[Process]:
     """The processes `knarr ROLE ... --data-dir DIRECTORY`, except this one, whether they are in the state file or
     not."""
     found = []
@@ -82,17 +82,17 @@ def called(role: str, directory: str) -> list[Process]:
     return found
 
 
-def end_strays(config: Config) -> None:
+def stop_unrecorded_roles(config: Config) -> None:
     """Stop roles that a supervisor of this data directory started but did not record: it was killed before it could, or
     the file was lost. The caller must hold the directory's lock."""
     for name in reversed(ROLES):
         known = role_of(config, name)
-        for process in called(name, config.data_dir):
-            if process != known and process.has_environment(notify.VARIABLE):
+        for process in find_by_command_line(name, config.data_dir):
+            if process != known and process.has_environment(notify.FD_VARIABLE):
                 process.end(STOP_SECONDS_MAX[name])
 
 
-def locked(config: Config) -> int | None:
+def try_lock(config: Config) -> int | None:
     """The lock of the data directory as a descriptor, or None if another process holds it. The kernel releases it when
     the process ends."""
     paths = config.paths

@@ -31,14 +31,14 @@ from dataclasses import dataclass, field
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures, host_watch, log_level, notify, systemd
-from knarr.cluster.supervision.failures import last_words
+from knarr.cluster.supervision.failures import last_log_line
 from knarr.cluster.supervision.processes import (
     STOP_SECONDS_MAX,
     command,
     containerd_and_shims,
     containerd_dir,
-    locked,
     read_state,
+    try_lock,
 )
 from knarr.kits import log_format
 from knarr.kits.build_stamp import BUILD
@@ -112,13 +112,13 @@ class Supervisor:
                 self.protect_containers(unit)
             self.start_in_order()
             while not self.stopping:
-                self.turn()
+                self.poll_once()
         finally:
             self.stop()
 
     def take_lock(self) -> None:
         """Allow only one supervisor per data directory."""
-        self.lock = locked(self.config)
+        self.lock = try_lock(self.config)
         if self.lock is None:
             raise Refusal(
                 f"a cluster already runs in {self.config.data_dir}",
@@ -171,7 +171,7 @@ class Supervisor:
         """Keep systemd from ending containers, or their shims, before the agent has stopped the pods at shutdown."""
         try:
             unit.stop_before_containers()
-            systemd.move_here(containerd_and_shims(self.config))
+            systemd.move_to_own_cgroup(containerd_and_shims(self.config))
         except (OSError, Refusal) as cause:
             log.warning("pods may not get their grace period at shutdown", extra={"error": str(cause)})
 
@@ -183,10 +183,10 @@ class Supervisor:
             if role.process is None and not self.stopping:
                 self.start(role)
         while server is not None and not server.ready and not self.stopping:
-            self.turn()
+            self.poll_once()
         self.announce()
 
-    def release(self) -> None:
+    def release_held_roles(self) -> None:
         """Let the held roles continue once the server serves. If it fails at a restart, they run without it."""
         server = self.roles.get("server")
         if not self.holding or server is None or not (server.ready or (self.announced and server.process is None)):
@@ -239,9 +239,9 @@ class Supervisor:
         trim(paths.log(role.name))
         reader, writer = os.pipe2(os.O_CLOEXEC)
         is_held = self.holding and role.name != "server"
-        environment = os.environ | {notify.VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
+        environment = os.environ | {notify.FD_VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
         try:
-            with open(paths.log(role.name), "ab", opener=private) as log_file:
+            with open(paths.log(role.name), "ab", opener=open_private) as log_file:
                 role.child = subprocess.Popen(
                     [*command(), role.name, "--data-dir", self.config.data_dir],
                     stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
@@ -265,7 +265,7 @@ class Supervisor:
             self.begin_deadline(role)
         self.save_state()
         if role.pidfd is None:
-            self.ended(role)
+            self.handle_exit(role)
 
     def begin_deadline(self, role: Role) -> None:
         role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
@@ -281,7 +281,7 @@ class Supervisor:
             log.error("a role cannot start", extra={"role": role.name, "error": str(cause)})
             role.restart_at = time.monotonic() + BACKOFF_SECONDS_MAX
 
-    def turn(self) -> None:
+    def poll_once(self) -> None:
         """Wait for the next event and handle it."""
         poll = select.poll()
         watched: dict[int, Role] = {}
@@ -292,7 +292,7 @@ class Supervisor:
                     poll.register(descriptor, select.POLLIN)
         if self.wake:
             poll.register(self.wake[0], select.POLLIN)
-        events = poll.poll(self.milliseconds_to_next())
+        events = poll.poll(self.poll_timeout_ms())
         log_format.set_level(log_level.read(self.config))
         for descriptor, _ in events:
             if self.wake and descriptor == self.wake[0]:
@@ -300,11 +300,11 @@ class Supervisor:
                 continue
             role = watched[descriptor]
             if descriptor == role.notify:
-                self.hear(role)
+                self.read_report(role)
             elif descriptor == role.pidfd:
-                self.ended(role)
+                self.handle_exit(role)
         if not self.stopping:
-            self.release()
+            self.release_held_roles()
             self.follow_host()
         now = time.monotonic()
         for role in self.roles.values():
@@ -323,9 +323,11 @@ class Supervisor:
         if role.ready or role.deadline is None or not role.deadline.expired():
             return
         log_file = self.config.paths.log(role.name)
-        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_words(log_file)}"
+        message = (
+            f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_log_line(log_file)}"
+        )
         if role.name == "server" and not self.announced:
-            self.failed(role, Refusal(message, f"see {log_file}"))
+            self.record_failure(role, Refusal(message, f"see {log_file}"))
         log.warning("a role's start has stalled", extra={"role": role.name, "error": message})
         failures.forget_refusal(self.config, role.name)  # The earlier failure no longer applies.
         self.begin_deadline(role)
@@ -341,7 +343,7 @@ class Supervisor:
             code, self.renewal = self.renewal.wait(), None
             self.renewal_at = now + (RENEWAL_RETRY_SECONDS if code else RENEWAL_SECONDS)
             if code:
-                self.renewal_failed(f"exit status {code}")
+                self.record_renewal_failure(f"exit status {code}")
         if now < self.renewal_at:
             return
         self.renewal_at = now + RENEWAL_SECONDS_MAX
@@ -349,9 +351,9 @@ class Supervisor:
         try:
             self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         except OSError as cause:
-            self.renewal_failed(str(cause))
+            self.record_renewal_failure(str(cause))
 
-    def renewal_failed(self, error: str) -> None:
+    def record_renewal_failure(self, error: str) -> None:
         """Log and count a failure. The agent exports the count as a metric."""
         log.warning("the check of the certificates failed, and will be repeated", extra={"error": error})
         self.renewal_failures += 1
@@ -368,14 +370,14 @@ class Supervisor:
             self.save_state()
             self.on_ready()
 
-    def milliseconds_to_next(self) -> float:
+    def poll_timeout_ms(self) -> float:
         times = [role.restart_at for role in self.roles.values() if role.restart_at]
         times.append(self.renewal_at)
         if self.renewal is not None or not all(role.ready for role in self.roles.values()):
             times.append(time.monotonic() + 1.0)
-        return max(0.0, min([host_watch.LOOK_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
+        return max(0.0, min([host_watch.POLL_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
 
-    def hear(self, role: Role) -> None:
+    def read_report(self, role: Role) -> None:
         """Read the report of a starting role."""
         if role.notify is None:
             return
@@ -394,7 +396,7 @@ class Supervisor:
             message = {}
         if message.get("refused"):
             role.refused = True
-            self.failed(role, Refusal(message["refused"], message.get("hint", "")))
+            self.record_failure(role, Refusal(message["refused"], message.get("hint", "")))
             log.error("a role cannot start", extra={"role": role.name, "error": message["refused"]})
             return
         role.ready = bool(message.get("ready"))
@@ -403,7 +405,7 @@ class Supervisor:
             failures.forget_refusal(self.config, role.name)
         self.save_state()
 
-    def failed(self, role: Role, refusal: Refusal) -> None:
+    def record_failure(self, role: Role, refusal: Refusal) -> None:
         """Save why a role cannot start, for `knarr status`. Raises it if the user still waits for the first start."""
         if not self.announced:
             failures.forget_refusal(self.config)
@@ -411,26 +413,28 @@ class Supervisor:
         if not self.announced:
             raise refusal
 
-    def ended(self, role: Role) -> None:
+    def handle_exit(self, role: Role) -> None:
         """A role has ended by itself: restart it, with a delay that grows if this happens often."""
-        self.hear(role)
+        self.read_report(role)
         has_crashed = not role.ready and not role.refused
-        self.forget(role)
+        self.reap(role)
         if self.stopping:
             return
         log_file = self.config.paths.log(role.name)
         if not self.announced and role.restarts + 1 >= START_TRIES_MAX:
-            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_words(log_file)}"
-            self.failed(role, Refusal(message, f"see {log_file}"))
+            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_log_line(log_file)}"
+            self.record_failure(role, Refusal(message, f"see {log_file}"))
         elif self.announced and has_crashed:
-            self.failed(role, Refusal(f"it ended before it was ready: {last_words(log_file)}", f"see {log_file}"))
+            self.record_failure(
+                role, Refusal(f"it ended before it was ready: {last_log_line(log_file)}", f"see {log_file}")
+            )
         ran = time.monotonic() - role.started_at
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
         log.warning("a role ended, restarting it", extra={"role": role.name, "log": log_file})
 
-    def forget(self, role: Role) -> None:
+    def reap(self, role: Role) -> None:
         for descriptor in (role.pidfd, role.notify):
             if descriptor is not None:
                 os.close(descriptor)
@@ -458,7 +462,7 @@ class Supervisor:
         for name, role in reversed(self.roles.items()):
             if role.process is not None:
                 role.process.end(STOP_SECONDS_MAX[name])
-                self.forget(role)
+                self.reap(role)
 
     def stop_renewal(self) -> None:
         if self.renewal is not None:
@@ -470,7 +474,7 @@ class Supervisor:
         """If the machine shuts down, let the agent stop its pods while the server still runs."""
         agent = self.roles["agent"].process
         try:
-            if agent is None or not systemd.shutting_down():
+            if agent is None or not systemd.is_shutting_down():
                 return
         except Refusal as refusal:
             log.warning("leaving the pods running", extra={"error": refusal.message})
@@ -478,7 +482,9 @@ class Supervisor:
         log.info("the machine is shutting down, stopping the pods")
         agent.signal(SHUTDOWN_SIGNAL)
         if not agent.wait(SHUTDOWN_SECONDS_MAX):
-            log.warning("pods still run at the deadline", extra={"agent": last_words(self.config.paths.log("agent"))})
+            log.warning(
+                "pods still run at the deadline", extra={"agent": last_log_line(self.config.paths.log("agent"))}
+            )
 
     def save_state(self) -> None:
         me = Process.of(os.getpid())
@@ -508,5 +514,5 @@ def fingerprint(config: Config) -> str:
     return repr(config)
 
 
-def private(path: str, flags: int) -> int:
+def open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)

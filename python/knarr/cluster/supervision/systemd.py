@@ -67,7 +67,7 @@ class Unit:
         _systemctl("daemon-reload")
 
 
-def available() -> bool:
+def is_available() -> bool:
     """Whether systemd runs this host, and this process may control it."""
     return os.geteuid() == 0 and RUNTIME_UNITS.is_dir()
 
@@ -75,7 +75,7 @@ def available() -> bool:
 def can_start_here() -> bool:
     """Whether a unit would run in the network namespace of this process."""
     try:
-        return available() and os.path.samefile("/proc/1/ns/net", "/proc/self/ns/net")
+        return is_available() and os.path.samefile("/proc/1/ns/net", "/proc/self/ns/net")
     except PermissionError:
         return False
 
@@ -85,12 +85,12 @@ def installed_unit(data_dir: str) -> Unit | None:
     unit = Unit(UNIT_NAME)
     # systemctl prints: { path=PROGRAM ; argv[]=WORD WORD ... ; ignore_errors=no ... }
     pattern = rf" --data-dir[ =]{re.escape(data_dir.replace('$', '$$'))} (;|--)"
-    return unit if available() and re.search(pattern, unit.show("ExecStart")) else None
+    return unit if is_available() and re.search(pattern, unit.show("ExecStart")) else None
 
 
 def unit_of(process: Process | None) -> Unit | None:
     """The service whose main process this is, whatever its name. Raises Refusal."""
-    if process is None or not available():
+    if process is None or not is_available():
         return None
     unit = Unit(os.path.basename(cgroup_of(process.pid)))
     return unit if unit.name.endswith(".service") and unit.main_process() == process else None
@@ -106,7 +106,7 @@ def cgroup_of(pid: int) -> str:
     return paths.get("name=systemd") or paths.get("", "")
 
 
-def move_here(processes: Iterable[Process]) -> None:
+def move_to_own_cgroup(processes: Iterable[Process]) -> None:
     """Move processes into the unit of this one. Raises OSError."""
     own = cgroup_of(os.getpid())
     files = [file for root in CGROUP_ROOTS if (file := root / own.lstrip("/") / "cgroup.procs").exists()]
@@ -117,9 +117,9 @@ def move_here(processes: Iterable[Process]) -> None:
                     file.write_text(str(process.pid))
 
 
-def shutting_down() -> bool:
+def is_shutting_down() -> bool:
     """Whether the machine is about to power off or reboot. Raises Refusal."""
-    return available() and _systemctl("is-system-running", check=False) == "stopping"
+    return is_available() and _systemctl("is-system-running", check=False) == "stopping"
 
 
 def _systemctl(*arguments: str, check: bool = True) -> str:
