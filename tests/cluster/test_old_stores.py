@@ -19,12 +19,13 @@ from tests.support import raft_port
 from tests.support.clusters import KNARR, ROOT, Cluster, eventually, free_port, run
 from tests.support.etcds import Etcd, etcd
 
+RELEASES = sorted(each.stem for each in ROOT.glob("tests/compatibility/interface/[0-9]*.txt"))
 PUTS_MAX = 128  # in one transaction of etcd
-KINDS_MIN = 17  # of 7eed594; shows that the comparison is not empty
+KINDS_MIN = 17  # of 0.1; shows that the comparison is not empty
 
 
-def unpack(commit: str, directory: Path, prefix: str) -> None:
-    with tarfile.open(ROOT / f"tests/compatibility/old_stores/{commit}.tar.xz") as archive:
+def unpack(release: str, directory: Path, prefix: str) -> None:
+    with tarfile.open(ROOT / f"tests/compatibility/old_stores/{release}.tar.xz") as archive:
         for member in archive:
             if member.name.startswith(prefix):
                 path = directory / member.name
@@ -78,6 +79,12 @@ def check_rules(master: Cluster) -> None:
     assert master.http("GET", "/api/v1/namespaces/shop/secrets", headers=as_ada)[0] == 403
 
 
+def check_encryption(master: Cluster, release: str) -> None:
+    """Since 0.3, the Secrets that `check_objects` has compared are stored encrypted."""
+    counts = get(master, "/knarr/v1/encryption")["secrets"]
+    assert {form for form, count in counts.items() if count} == {"plain" if release in RELEASES[:2] else "currentKey"}
+
+
 def check_raft_ca(master: Cluster, directory: Path) -> None:
     config, address = load(str(master.data_dir)), f"{ADDRESS}:{master.port + 1}"
     host_certificates.ensure_leaf(
@@ -89,19 +96,20 @@ def check_raft_ca(master: Cluster, directory: Path) -> None:
     assert raft_port.accepts(address, config.paths.pki / "raft.crt")
 
 
-@pytest.mark.parametrize("commit", ["7eed594", "5ec7ced", "6b337259"])
-def test_a_data_directory_opens_whole(commit: str, tmp_path: Path) -> None:
-    unpack(commit, tmp_path, "embedded")
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_data_directory_opens_whole(release: str, tmp_path: Path) -> None:
+    unpack(release, tmp_path, "embedded")
     master = master_in(tmp_path / "embedded")
     with serving(KNARR, master):
         check_objects(master, tmp_path / "embedded.json")
         check_rules(master)
+        check_encryption(master, release)
         check_raft_ca(master, tmp_path)
 
 
-@pytest.mark.parametrize("commit", ["5ec7ced", "6b337259"])
-def test_a_snapshot_file_is_restored_whole(commit: str, tmp_path: Path) -> None:
-    unpack(commit, tmp_path, "snapshot")
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_a_snapshot_file_is_restored_whole(release: str, tmp_path: Path) -> None:
+    unpack(release, tmp_path, "snapshot")
     master = master_in(tmp_path / "data")
     flags = ("--node-name", master.node, "--node-ip", ADDRESS, "--port", str(master.port), "--runtime", "hollow")
     done = run(KNARR, "snapshot", "restore", tmp_path / "snapshot", "--data-dir", master.data_dir, *flags)
@@ -109,6 +117,7 @@ def test_a_snapshot_file_is_restored_whole(commit: str, tmp_path: Path) -> None:
     with serving(KNARR, master):
         check_objects(master, tmp_path / "snapshot.json")
         check_rules(master)
+        check_encryption(master, release)
         check_raft_ca(master, tmp_path)
 
 
@@ -123,12 +132,13 @@ def load_keys(server: Etcd, file: Path) -> int:
     return int(response["header"]["revision"])
 
 
-@pytest.mark.parametrize("commit", ["5ec7ced", "6b337259"])
-def test_an_etcd_prefix_opens_whole(commit: str, tmp_path: Path) -> None:
-    unpack(commit, tmp_path, "etcd")
+@pytest.mark.parametrize("release", RELEASES[1:])
+def test_an_etcd_prefix_opens_whole(release: str, tmp_path: Path) -> None:
+    unpack(release, tmp_path, "etcd")
     master = master_in(tmp_path / "etcd")
     with etcd(tmp_path / "server") as server:
         loaded = load_keys(server, tmp_path / "etcd-keys.json")
         with serving(KNARR, master, *server.flags):
             check_objects(master, tmp_path / "etcd.json", loaded)
             check_rules(master)
+            check_encryption(master, release)

@@ -1,4 +1,4 @@
-"""Goal: calls that release 7eed594 offered, and that have another form today, still do what they did. Method: each is
+"""Goal: calls that release 0.1 offered, and that have another form today, still do what they did. Method: each is
 made as a program of that release would make it."""
 
 import dataclasses

@@ -1,18 +1,20 @@
 #!/bin/sh
 # Prints the `knarr` of an earlier release. The first time, it is built from this clone's history into .cache/releases.
-# usage: sh tests/programs/release.sh COMMIT
+# usage: sh tests/programs/release.sh NUMBER      docs/compatibility.md lists the releases
 set -eu
 cd "$(dirname "$0")/../.."
 . deploy/lib.sh
 
-[ $# = 1 ] || fail "name one commit" "usage: sh tests/programs/release.sh COMMIT"
-release=$PWD/.cache/releases/$1
+[ $# = 1 ] || fail "name one release" "usage: sh tests/programs/release.sh NUMBER"
+commit=$(tr -d '`' <docs/compatibility.md | awk -v name="$1" '/^\| [0-9]/ && ($2 == name "" || $4 == name "") { print $4 }')
+[ -n "$commit" ] || fail "there is no release $1" "docs/compatibility.md lists them"
+release=$PWD/.cache/releases/$commit
 if [ ! -e "$release/.venv/built" ]; then
-    git cat-file -e "$1^{commit}" 2>/dev/null || fail "this clone lacks the commit $1" "run: git fetch --unshallow"
+    git cat-file -e "$commit^{commit}" 2>/dev/null || fail "this clone lacks the commit $commit" "run: git fetch --unshallow"
     say "building the release $1"
     need_rust
     mkdir -p "$release"
-    git archive "$1" | tar -x -C "$release"
+    git archive "$commit" | tar -x -C "$release"
     env -u CARGO_TARGET_DIR BUILD_ONLY=1 sh "$release/deploy/up.sh" >&2
     rm -rf "$release/target"
 fi

@@ -64,7 +64,7 @@ def test_kill_9_after_every_step_loses_nothing(tmp_path: Path) -> None:
 
 @pytest.fixture
 def group(tmp_path: Path) -> Iterator[list[Member]]:
-    """Three masters; the first has the feature level of release 5ec7ced."""
+    """Three masters; the first has the feature level of release 0.2."""
     port = free_port("127.0.0.1")
     members = [Member(tmp_path / "m0", f"127.0.0.1:{port}").start(4)]
     try:

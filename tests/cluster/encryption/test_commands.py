@@ -1,4 +1,4 @@
-"""Goal: the commands of docs/encryption.md work, beginning with a data directory of release 5ec7ced."""
+"""Goal: the commands of docs/encryption.md work, beginning with a data directory of release 0.2."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def documented(master: Cluster, block: int, keys: Path) -> list[Done]:
 
 
 def test_an_old_cluster_is_encrypted_as_documented(tmp_path: Path) -> None:
-    unpack("5ec7ced", tmp_path, "embedded")
+    unpack("0.2", tmp_path, "embedded")
     master, keys, snapshot = master_in(tmp_path / "embedded"), tmp_path / "keys", tmp_path / "snapshot"
     here = ("--data-dir", master.data_dir)
     keys.mkdir()

@@ -1,13 +1,15 @@
-"""Lets a release write small stores, and packs them with the objects that it reads from them into COMMIT.tar.xz.
+"""Lets a release write small stores, and packs them with the objects that it reads from them into RELEASE.tar.xz.
 
-usage: python -m tests.compatibility.old_stores.write COMMIT "$(sh tests/programs/release.sh COMMIT)"
+usage: python -m tests.compatibility.old_stores.write RELEASE
 
-Run it once for each new release; never replace the archive of an earlier one. The archive contains:
+It never replaces an existing archive. The archive contains:
 
     embedded/, embedded.json     a data directory whose store has a snapshot and later log entries, and its objects
     snapshot, snapshot.json      a file of `knarr snapshot save`, if the release has that command
     etcd/, etcd-keys.json,       a data directory, the keys under its prefix in etcd, and its objects, if the release
     etcd.json                    has --store
+
+RELEASE-logs.tar.xz has what log_store.py writes.
 
 The private keys in it were created for the archive and protect nothing. Its CA does not expire.
 """
@@ -20,6 +22,7 @@ import io
 import itertools
 import json
 import shutil
+import subprocess
 import sys
 import tarfile
 import tempfile
@@ -109,7 +112,7 @@ def pad_until_snapshot(program: Path, master: Cluster) -> None:
     store, numbers = master.data_dir / "store", itertools.count()
 
     def pad() -> None:
-        name = f"padding-{next(numbers)}"  # 7eed594 cannot read a snapshot in which one key has so much history
+        name = f"padding-{next(numbers)}"  # 0.1 cannot read a snapshot in which one key has so much history
         send(master, "POST", CONFIG_MAPS, {"metadata": {"name": name}, "data": {"text": "a" * PADDING_BYTES}})
         send(master, "DELETE", f"{CONFIG_MAPS}/{name}")
 
@@ -155,12 +158,15 @@ def write_etcd(program: Path, directory: Path, server: Etcd) -> None:
     (directory / "etcd-keys.json").write_text(json.dumps(keys))
 
 
-def pack(directory: Path, archive: Path) -> None:
+def prune(directory: Path) -> None:
     for data_dir in (each for each in directory.iterdir() if each.is_dir()):
         for path in (*(each for each in data_dir.iterdir() if each.name not in KEPT), data_dir / "pki/checked.json"):
             shutil.rmtree(path) if path.is_dir() else path.unlink()
         (data_dir / "store/spare.seg").unlink(missing_ok=True)  # 64 MB of zeros, which the store creates again
         data_dir.with_suffix(".log").unlink()
+
+
+def pack(directory: Path, archive: Path) -> None:
     files = sorted((each for each in directory.rglob("*") if each.is_file()), key=lambda each: each.stat().st_size)
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         for path in files:  # the log's zeros last, so that the similar files are close to each other
@@ -170,15 +176,29 @@ def pack(directory: Path, archive: Path) -> None:
             packed.addfile(header, io.BytesIO(content))
 
 
-def main(commit: str, program: Path) -> None:
+def record_objects(program: Path, archive: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="knarr-") as scratch:
         directory = Path(scratch, "release")
         write_embedded(program, directory)
         if "--store" in run(program, "up", "--help").out:
             with etcd(Path(scratch, "etcd")) as server:
                 write_etcd(program, directory, server)
-        pack(directory, HERE / f"{commit}.tar.xz")
+        prune(directory)
+        pack(directory, archive)
+
+
+def record_logs(program: Path, archive: Path) -> None:
+    with tempfile.TemporaryDirectory(prefix="knarr-") as scratch:
+        command(program.with_name("python"), HERE / "log_store.py", scratch)
+        pack(Path(scratch), archive)
+
+
+def main(release: str) -> None:
+    program = Path(subprocess.check_output(["sh", HERE.parents[1] / "programs/release.sh", release], text=True).strip())
+    for record, name in ((record_objects, release), (record_logs, f"{release}-logs")):
+        if not (archive := HERE / f"{name}.tar.xz").exists():
+            record(program, archive)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], Path(sys.argv[2]).absolute())
+    main(sys.argv[1])

@@ -130,7 +130,7 @@ def test_three_masters(store: str, group: Group, server: Etcd, tmp_path: Path) -
 
 
 def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Group, tmp_path: Path) -> None:
-    unpack("5ec7ced", tmp_path, "etcd")
+    unpack("0.2", tmp_path, "etcd")
     load_keys(server, tmp_path / "etcd-keys.json")
     master = master_in(tmp_path / "etcd")
     knarr(master, "up", "--detach", "--port", str(master.port), *server.flags)

@@ -1,4 +1,4 @@
-"""Goal: a rolling upgrade from an earlier release loses no write and restarts no pod. One from 5ec7ced also migrates to
+"""Goal: a rolling upgrade from an earlier release loses no write and restarts no pod. One from 0.2 also migrates to
 the Raft CA.
 
 Method: three masters and a node in network namespaces run real containers, while clients write to every master. On
@@ -292,7 +292,7 @@ def databases(master: Machine) -> list[str]:
     return eventually(read, WAIT_SECONDS, 1)
 
 
-def upgrade_from_6b337259(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
+def upgrade_from_0_3(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
     *masters, node, guest = machines
     (first, second, third), workers = masters, [*masters, node]
     start_old_cluster(masters, node, old, images)
@@ -339,7 +339,7 @@ def report(writers: Writers, pods: dict[str, tuple]) -> None:
     )
 
 
-def upgrade_from_5ec7ced(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
+def upgrade_from_0_2(machines: list[Machine], old: Path, images: Path, directory: Path) -> None:
     *masters, node, guest = machines
     first, workers = masters[0], [*masters, node]
     start_old_cluster(masters, node, old, images)
@@ -375,7 +375,7 @@ def upgrade_from_5ec7ced(machines: list[Machine], old: Path, images: Path, direc
     report(writers, pods)
 
 
-UPGRADES = {"5ec7ced": upgrade_from_5ec7ced, "6b337259": upgrade_from_6b337259}
+UPGRADES = {"0.2": upgrade_from_0_2, "0.3": upgrade_from_0_3}
 
 
 def main(release: str, old: Path, images: Path) -> None:
