@@ -74,12 +74,12 @@ def _try_servers(config: Config, urls: list[str], request: Callable[[HttpClient]
 
 
 def call(
-    config: Config, method: str, path: str, body: Any = None, *, others: bool = False, seconds: float = 0
+    config: Config, method: str, path: str, body: Any = None, *, others: bool = False, seconds: float = 0, at: str = ""
 ) -> dict[str, Any]:
     """Send a JSON request to a master, and parse the response. An empty response gives an empty object."""
     data = None if body is None else json.dumps(body).encode()
     response = send_to_master(
-        config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds
+        config, lambda http: http.request(method, path, body=data), others=others, seconds=seconds, at=at
     )
     result: dict[str, Any] = json.loads(response or b"{}")
     return result
@@ -87,12 +87,7 @@ def call(
 
 def call_at(config: Config, address: str, method: str, path: str, body: Any = None) -> dict[str, Any]:
     """Like `call`, but to the master at ADDRESS:PORT."""
-    data = None if body is None else json.dumps(body).encode()
-    response = send_to_master(
-        config, lambda http: http.request(method, path, body=data), seconds=SECONDS_MAX, at=address
-    )
-    result: dict[str, Any] = json.loads(response or b"{}")
-    return result
+    return call(config, method, path, body, seconds=SECONDS_MAX, at=address)
 
 
 @contextmanager

@@ -13,6 +13,7 @@ from pathlib import Path
 from knarr.cluster.api.admin_client import call, translate_api_errors
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import host_certificates
+from knarr.cluster.pki.authorities import read_certificate, read_key
 from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
@@ -35,7 +36,7 @@ class Certificate:
 def list_certificates(config: Config) -> list[Certificate]:
     """All certificates, those that expire first at the top. Raises Refusal for a damaged one."""
     paths = sorted(config.paths.pki.glob("*.crt"))
-    found = [Certificate(path.stem, host_certificates.read_certificate(path).not_valid_after_utc) for path in paths]
+    found = [Certificate(path.stem, read_certificate(path).not_valid_after_utc) for path in paths]
     return sorted(found, key=lambda each: each.expires)
 
 
@@ -55,30 +56,23 @@ def renew(config: Config, due: bool) -> list[str]:
 
 def is_due(config: Config) -> bool:
     """Whether a node's certificates expire soon, were issued for an earlier address, or cannot be revoked yet."""
-    if not host_of(host_certificates.read_certificate(config.paths.pki / "proxy.crt")):
+    if not host_of(read_certificate(config.paths.pki / "proxy.crt")):
         return True
-    if not host_certificates.has_names(
-        host_certificates.read_certificate(config.paths.pki / "kubelet.crt"), (config.node_ip,)
-    ):
+    if not host_certificates.has_names(read_certificate(config.paths.pki / "kubelet.crt"), (config.node_ip,)):
         return True
     return any(each.days < LEAF_DAYS / 3 for each in list_certificates(config) if each.name in NODE_FILES)
 
 
 def has_current_issuer(config: Config) -> bool:
     """Whether a node's certificates are from the CA that signs now. Raises Refusal."""
-    authority = host_certificates.read_certificate(config.paths.pki / "ca.crt")
-    return all(
-        is_issued_by(host_certificates.read_certificate(config.paths.pki / f"{name}.crt"), authority)
-        for name in NODE_FILES
-    )
+    authority = read_certificate(config.paths.pki / "ca.crt")
+    return all(is_issued_by(read_certificate(config.paths.pki / f"{name}.crt"), authority) for name in NODE_FILES)
 
 
 def request_renewal(config: Config) -> None:
     folder: Path = config.paths.pki
-    requests = {name: request(host_certificates.read_key(folder / f"{name}.key")) for name in NODE_FILES}
-    if host_certificates.read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(
-        datetime.UTC
-    ):
+    requests = {name: request(read_key(folder / f"{name}.key")) for name in NODE_FILES}
+    if read_certificate(folder / "agent.crt").not_valid_after_utc < datetime.datetime.now(datetime.UTC):
         raise Refusal("this node's certificate has expired", f"set the clock if it is wrong; otherwise {JOIN_AGAIN}")
     with translate_api_errors("the cluster refuses"):
         found = call(config, "POST", "/knarr/v1/certificates", {"address": config.node_ip, "requests": requests})

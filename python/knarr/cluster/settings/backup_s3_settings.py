@@ -37,9 +37,6 @@ class Url(NamedTuple):
     def parent(self) -> Url:
         return Url(self.bucket, self.key.rpartition("/")[0])
 
-    def child(self, name: str) -> Url:
-        return Url(self.bucket, f"{self.key}/{name}".lstrip("/"))
-
 
 @dataclass(frozen=True, slots=True)
 class Access:

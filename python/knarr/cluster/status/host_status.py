@@ -11,7 +11,8 @@ from typing import Any
 from knarr.cluster import address, encryption, startup, store_guard
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
-from knarr.cluster.pki import credentials, host_certificates, key_file, rotation_state
+from knarr.cluster.pki import credentials, key_file, rotation_state
+from knarr.cluster.pki.authorities import read_certificate
 from knarr.cluster.pod_ranges import shortage
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
@@ -239,7 +240,7 @@ def _expiry_dates(config: Config) -> dict[str, str]:
     dates = {}
     for path in sorted(config.paths.pki.glob("*.crt")):
         with suppress(Refusal, OSError):
-            dates[path.stem] = format_time(host_certificates.read_certificate(path).not_valid_after_utc)
+            dates[path.stem] = format_time(read_certificate(path).not_valid_after_utc)
     return dict(sorted(dates.items(), key=lambda item: item[1]))
 
 

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from knarr.client.errors import ApiError, ConnectionFailed
-from knarr.client.kubeconfig import ConfigError, Connection
-from knarr.cluster.api.admin_client import send
+from knarr.client.errors import ApiError
+from knarr.cluster.api.admin_client import send_to_master
+from knarr.cluster.api.masters import api_address
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security
@@ -51,12 +51,11 @@ def problem(compared: dict[str, Any]) -> Refusal | None:
 def _fingerprints(config: Config, member: dict[str, Any]) -> dict[str, str] | None:
     if member["lag"] is not None and not member["heard"]:  # only the leader knows the lag, and who is silent
         return None
-    host, _, port = member["address"].rpartition(":")
     try:
-        credentials = [(config.paths.pki / name).read_bytes() for name in ("ca.crt", "admin.crt", "admin.key")]
-        connection = Connection((f"https://{host}:{int(port) - 1}",), credentials[0], credentials[1], credentials[2])
-        return dict(json.loads(send(connection, lambda http: http.request("GET", PATH), SECONDS_MAX))["fingerprints"])
-    except (OSError, ValueError, ConfigError, ConnectionFailed):
+        address = api_address(member["address"])
+        response = send_to_master(config, lambda http: http.request("GET", PATH), seconds=SECONDS_MAX, at=address)
+        return dict(json.loads(response)["fingerprints"])
+    except (Refusal, ValueError):
         return None
     except ApiError as error:
         return {} if error.code == 404 else None  # a release without these settings has no such route
