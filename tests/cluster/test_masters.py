@@ -54,6 +54,10 @@ def address(name: str) -> str:
 
 @pytest.fixture
 def group(tmp_path: Path) -> Iterator[Group]:
+    yield from run_group(tmp_path)
+
+
+def run_group(tmp_path: Path) -> Iterator[Group]:
     made = Group(tmp_path, free_port("127.0.0.1"), {})
     first = made.of("m1")
     flags = ("--node-name", "m1", "--node-ip", first.address, "--port", str(first.port), "--runtime", "hollow")
@@ -73,64 +77,79 @@ def voters(cluster: Cluster) -> set[str]:
     return {each["name"] for each in json.loads(done.out or "[]") if each["voter"]}
 
 
-def test_masters_join_and_outlive_each_other(group: Group) -> None:
-    done = group.join("m2", "--master")
-    assert done.code == 1 and "this token is for nodes" in done.err.splitlines()[0], done
-    assert not group.of("m2").data_dir.exists()
-    for name in ("m2", "m3"):
-        done = group.join(name, "--master", token="master_token")
+class TestLifeOfThreeMasters:
+    """The tests share one cluster, and each continues where the previous one ended."""
+
+    @pytest.fixture(scope="class")
+    @classmethod
+    def group(cls, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Group]:
+        yield from run_group(tmp_path_factory.mktemp("masters"))
+
+    def test_a_token_for_nodes_adds_no_master(self, group: Group) -> None:
+        done = group.join("m2", "--master")
+        assert done.code == 1 and "this token is for nodes" in done.err.splitlines()[0], done
+        assert not group.of("m2").data_dir.exists()
+
+    def test_masters_join_and_share_their_data(self, group: Group) -> None:
+        for name in ("m2", "m3"):
+            done = group.join(name, "--master", token="master_token")
+            assert done.code == 0, done.err
+        assert group.join("n4").code == 0
+        first, second = group.of("m1"), group.of("m2")
+        eventually(lambda: voters(first) == {"m1", "m2", "m3"})
+        # a write on one master is visible on the others
+        second.ok("create", "configmap", "kept", "--from-literal=a=b")
+        assert group.of("m3").json("get", "configmap", "kept")["data"] == {"a": "b"}
+        assert run(KNARR, "status", "--data-dir", second.data_dir).code == 0
+
+    def test_a_master_without_its_disk_joins_again_after_its_removal(self, group: Group) -> None:
+        first, second = group.of("m1"), group.of("m2")
+        third = group.of("m3")
+        assert run(KNARR, "reset", "--yes", "--data-dir", third.data_dir).code == 0
+        done = group.join("m3", "--master", token="master_token")
+        assert done.code == 1 and "knarr member remove m3" in done.err.splitlines()[1], done
+        assert run(KNARR, "member", "remove", "m3", "--data-dir", second.data_dir).code == 0
+        done = group.join("m3", "--master", token="master_token")
         assert done.code == 0, done.err
-    assert group.join("n4").code == 0
-    first, second = group.of("m1"), group.of("m2")
-    eventually(lambda: voters(first) == {"m1", "m2", "m3"})
-    # a write on one master is visible on the others
-    second.ok("create", "configmap", "kept", "--from-literal=a=b")
-    assert group.of("m3").json("get", "configmap", "kept")["data"] == {"a": "b"}
-    assert run(KNARR, "status", "--data-dir", second.data_dir).code == 0
+        eventually(lambda: voters(first) == {"m1", "m2", "m3"})
 
-    # a master whose disk is gone gets instructions, and comes back as a new one
-    third = group.of("m3")
-    assert run(KNARR, "reset", "--yes", "--data-dir", third.data_dir).code == 0
-    done = group.join("m3", "--master", token="master_token")
-    assert done.code == 1 and "knarr member remove m3" in done.err.splitlines()[1], done
-    assert run(KNARR, "member", "remove", "m3", "--data-dir", second.data_dir).code == 0
-    done = group.join("m3", "--master", token="master_token")
-    assert done.code == 0, done.err
-    eventually(lambda: voters(first) == {"m1", "m2", "m3"})
+    def test_the_others_continue_while_a_master_is_dead(self, group: Group) -> None:
+        first, second = group.of("m1"), group.of("m2")
+        for pid in [role["pid"] for role in first.status()["roles"].values()]:
+            os.kill(pid, signal.SIGKILL)
+        after = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "after"}, "data": {"a": "b"}})
+        eventually(lambda: second.ok("apply", "-f", "-", stdin=after))  # a write without a response may have happened
+        eventually(lambda: group.of("n4").status()["ready"])  # a node finds the masters that are left
+        # it comes back
+        done = run(KNARR, "up", "--detach", "--data-dir", first.data_dir)
+        assert done.code == 0, done.err
+        eventually(lambda: first.json("get", "configmap", "after")["data"] == {"a": "b"})
 
-    # a master dies with all its processes
-    for pid in [role["pid"] for role in first.status()["roles"].values()]:
-        os.kill(pid, signal.SIGKILL)
-    after = json.dumps({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "after"}, "data": {"a": "b"}})
-    eventually(lambda: second.ok("apply", "-f", "-", stdin=after))  # a write without a response may have happened
-    eventually(lambda: group.of("n4").status()["ready"])  # a node finds the masters that are left
-    # it comes back
-    done = run(KNARR, "up", "--detach", "--data-dir", first.data_dir)
-    assert done.code == 0, done.err
-    eventually(lambda: first.json("get", "configmap", "after")["data"] == {"a": "b"})
+    def test_kubectl_works_on_a_master_whose_server_is_down(self, group: Group) -> None:
+        third = group.of("m3")
+        for role in ("supervisor", "server"):
+            os.kill(third.pid(role), signal.SIGKILL)
+        assert eventually(lambda: third.kubectl("get", "configmap", "after", timeout=10).code == 0)
+        assert run(KNARR, "up", "--detach", "--data-dir", third.data_dir).code == 0
 
-    # kubectl on a master's host still works when its server is down
-    for role in ("supervisor", "server"):
-        os.kill(third.pid(role), signal.SIGKILL)
-    assert eventually(lambda: third.kubectl("get", "configmap", "after", timeout=10).code == 0)
-    assert run(KNARR, "up", "--detach", "--data-dir", third.data_dir).code == 0
+    def test_hosts_that_leave_are_forgotten(self, group: Group) -> None:
+        second = group.of("m2")
+        done = run(KNARR, "leave", "--data-dir", group.of("m3").data_dir)
+        assert done.code == 0, done.err
+        assert not group.of("m3").data_dir.exists()
+        assert voters(second) == {"m1", "m2"}
+        done = run(KNARR, "leave", "--data-dir", group.of("n4").data_dir)
+        assert done.code == 0, done.err
+        assert {node["metadata"]["name"] for node in second.json("get", "nodes")["items"]} == {"m1", "m2"}
 
-    # a host leaves, and the cluster forgets it
-    done = run(KNARR, "leave", "--data-dir", group.of("m3").data_dir)
-    assert done.code == 0, done.err
-    assert not group.of("m3").data_dir.exists()
-    assert voters(second) == {"m1", "m2"}
-    done = run(KNARR, "leave", "--data-dir", group.of("n4").data_dir)
-    assert done.code == 0, done.err
-    assert {node["metadata"]["name"] for node in second.json("get", "nodes")["items"]} == {"m1", "m2"}
-
-    # a majority is lost for good
-    second_data = second.data_dir
-    run(KNARR, "reset", "--yes", "--data-dir", first.data_dir)
-    done = run(KNARR, "recover", "--force-new-cluster", "--data-dir", second_data)
-    assert done.code == 0, done.err
-    assert second.json("get", "configmap", "after")["data"] == {"a": "b"}
-    assert voters(second) == {"m2"}
+    def test_one_master_recovers_from_the_loss_of_the_majority(self, group: Group) -> None:
+        first, second = group.of("m1"), group.of("m2")
+        second_data = second.data_dir
+        run(KNARR, "reset", "--yes", "--data-dir", first.data_dir)
+        done = run(KNARR, "recover", "--force-new-cluster", "--data-dir", second_data)
+        assert done.code == 0, done.err
+        assert second.json("get", "configmap", "after")["data"] == {"a": "b"}
+        assert voters(second) == {"m2"}
 
 
 def test_no_node_is_given_a_certificate_in_the_name_of_any_master(group: Group) -> None:

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import copy
 import os
 import signal
 import time
@@ -285,8 +286,13 @@ async def test_a_crashed_agent_is_followed_by_one_that_adopts_its_containerd(con
     await crashed.__aexit__(None, None, None)
     await node.start_agent()
     assert Containerd(node.config).running() == process
-    await asyncio.sleep(0.3)
-    assert node.container("p")["restartCount"] == 0
+    # The status names a new generation once the new agent has synced the pod.
+    pod = copy.deepcopy(node.api.get("pods", "p"))
+    pod["metadata"]["generation"] = 2
+    pod["spec"]["activeDeadlineSeconds"] = 3600
+    node.api.put("pods", pod)
+    await node.api.until(lambda: node.status("p").get("observedGeneration") == 2)
+    assert node.container("p")["restartCount"] == 0 and "running" in node.container("p")["state"]
 
 
 async def test_the_node_is_told(node: TestNode) -> None:

@@ -84,10 +84,7 @@ async def test_the_life_of_a_pod(runtime: Runtime, tmp_path: Path) -> None:
     assert (await runtime.exec_sync(cid, ["true"], 120)).code == 0
     assert [s.id for s in await runtime.stats()] == [cid]
 
-    ended = asyncio.create_task(first_event(runtime))
-    await asyncio.sleep(0.2)
     await runtime.stop_container(cid, 0)
-    assert await asyncio.wait_for(ended, DEADLINE_SECONDS) == cid
     stopped = await runtime.container(cid)
     assert stopped.state is ContainerState.EXITED and stopped.finished_at >= stopped.started_at
     await runtime.stop_container(cid, 0)
@@ -106,6 +103,23 @@ async def first_event(runtime: Runtime) -> str:
     async for container_id in runtime.events():
         return container_id
     raise AssertionError("this runtime tells no events")
+
+
+async def test_the_exit_of_a_container_is_an_event(runtime: Runtime, tmp_path: Path) -> None:
+    """No runtime confirms a subscription, so containers exit one after another until an event arrives."""
+    spec, stopped = sandbox(tmp_path), []
+    sid = await runtime.run_sandbox(spec)
+    event = asyncio.create_task(first_event(runtime))
+    async with asyncio.timeout(DEADLINE_SECONDS):
+        while not event.done():
+            cid = await runtime.create_container(sid, container(await image_of(runtime), len(stopped)), spec)
+            await runtime.start_container(cid)
+            await runtime.stop_container(cid, 0)
+            stopped.append(cid)
+            await asyncio.wait([event], timeout=5)
+    await runtime.stop_sandbox(sid)
+    await runtime.remove_sandbox(sid)
+    assert event.result() in stopped
 
 
 async def test_what_is_not_there(runtime: Runtime) -> None:

@@ -73,12 +73,15 @@ async def steps(load):
     await client.wait("pod/good", "jsonpath={.status.phase}=Succeeded", timeout=120)
     bad = await client.wait("pod/bad", "jsonpath={.status.phase}=Failed", timeout=120)
     assert bad.status.containerStatuses[0].state.terminated.exitCode == 3
-    failing = asyncio.create_task(load.step("fail", nodes=1, duration=0.5))
-    await asyncio.sleep(0.1)
+    failing = asyncio.create_task(load.step("fail", nodes=1, duration=3600))
+    while not load._steps.faults:
+        await asyncio.sleep(0.01)
     await client.create(load.own(pod("late")))
-    await asyncio.sleep(0.2)
-    assert (await client.get("pod/late")).status.phase == "Pending" or failing.done()
-    await failing
+    await client.wait("pod/late", "condition=PodScheduled", timeout=120)
+    await asyncio.sleep(3 * pod_start)  # a working node would start the pod meanwhile
+    assert (await client.get("pod/late")).status.phase == "Pending"
+    failing.cancel()
+    await load.step("fail", nodes=1, duration=0.01)  # all nodes recover at its end
     await client.wait("pod/late", "condition=Ready", timeout=120)
 """
 
@@ -152,7 +155,7 @@ def test_nodes_fail_and_come_back_and_pods_end_as_their_annotations_say(cluster:
     file = tmp_path / "own.py"
     file.write_text(PROGRAM)
     done = load(cluster, file)
-    assert "1 nodes stopped responding for 0.5 s at" in done.stdout, done.stderr
+    assert "1 nodes stopped responding for 3600 s at" in done.stdout, done.stderr
     assert left(cluster) == []
 
 
