@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 import sys
@@ -13,9 +14,9 @@ import pytest
 from knarr import _core
 
 from tests.cluster.agent.dockerd import shared
+from tests.support import stages
 from tests.support.clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
 from tests.support.hosts import HostCluster, hosts
-from tests.support.long_tests import is_long
 from tests.support.targets import Target, given
 
 # The tests start thousands of Python processes. Without cached bytecode, each would compile its modules again.
@@ -27,38 +28,18 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("untimed")
 
-LONGEST = (
-    "cluster/test_recovery.py",
-    "clients/test_own_kubectl.py",
-    "clients/test_kubectl_pods.py",
-    "cluster/test_lifecycle.py",
-    "cluster/agent/test_agent.py",
-    "chaos/test_etcd.py",
-    "chaos/test_kills.py",
-    "chaos/test_masters.py",
-    "clients/test_kubectl_api.py",
-    "cluster/test_join.py",
-    "cluster/test_join_hosts.py",
-    "cluster/test_services_recording.py",
-    "cluster/test_etcd.py",
-    "cluster/test_masters.py",
-    "cluster/test_node_life.py",
-    "cluster/test_pod_network.py",
-)
-
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark the long tests. Begin with the longest files, so that all processes finish at about the same time."""
-
-    def rank(item: pytest.Item) -> int:
-        name = item.nodeid.partition("::")[0].removeprefix("tests/")
-        return LONGEST.index(name) if name in LONGEST else len(LONGEST)
-
     for item in items:
-        if is_long(item.nodeid):
-            item.add_marker("long")
-    items.sort(key=rank)
+        for marker in stages.markers(item.nodeid):
+            item.add_marker(marker)
+    items.sort(key=lambda item: stages.rank(item.nodeid))
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from scanning all modules and collected tests again and again."""
+    gc.freeze()
 
 
 @pytest.fixture(scope="session")

@@ -1,6 +1,136 @@
 #!/bin/sh
-# usage: sh tests/manual.sh NAME [ARGUMENT ...]
+# Runs one of the tests that take too long for tests/run.sh. It first installs and builds what the test needs.
+# usage: sh tests/manual.sh NAME [ARGUMENT ...]      docs/testing.md says what each does, and which need root
+#   backups, csi, dashboard, encryption, keys, login, odd, runtimes, vm      the arguments are pytest's
+#   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
+#   helm, metrics_server, monitoring                                         no arguments
+#   controllers [SCENARIO ...], manifests [COUNT | --record]
+#   authorization, clients, conformance, drill, fuzz, histories, kubelet, packages, scheduler, services, upgrade
+#                                                                            NAME --help lists the arguments
+# CHROMIUM, ETCD, HELM, KUBECTL, KUBELET, KUBE_APISERVER: test with these programs.
+# PROPAGATION=private|shared: csi runs with only this propagation of mounts.
 set -eu
-script=$(ls "$(dirname "$0")"/*/"$1"/run.sh)
+name=${1:-}
+# A test with a long set-up has a script of its own.
+for script in "$(dirname "$0")/manual/$name/run.sh" "$(dirname "$0")/peers/$name/run.sh"; do
+    [ ! -e "$script" ] || { shift && exec sh "$script" "$@"; }
+done
+cd "$(dirname "$0")/.."
+. tests/support/lib.sh
+
+use_cluster() {
+    use_python
+    use_kubectl
+}
+use_containers() {
+    need_root "the test $name"
+    node_packages
+    use_cluster
+}
+run_module() {
+    use_cluster
+    python -m "$@"
+}
+PYTEST="python -m pytest -m manual tests/manual/$name"
+
+test_authorization() { run_module tests.api.authorization "$@"; }
+test_controllers() { run_module tests.peers.oracle.run "$@"; }
+test_helm() { run_module tests.manual.helm.run; }
+test_histories() { run_module tests.peers.oracle.histories "$@"; }
+test_manifests() { run_module tests.peers.differential.manifests "$@"; }
+test_scheduler() { run_module tests.peers.oracle.scheduler "$@"; }
+
+test_backups() {
+    use_containers
+    install_packages age=age
+    offline $PYTEST "$@"
+}
+
+test_csi() {
+    use_containers
+    install_packages mkfs.ext4=e2fsprogs losetup=mount
+    get_programs csi-mock csi-lib csi-node-driver-registrar
+    for propagation in ${PROPAGATION:-private shared}; do
+        unshare --mount --net sh tests/manual/csi/isolate.sh "$propagation" $PYTEST -x "$@"
+    done
+}
+
+test_dashboard() {
+    use_containers
+    [ -n "${CHROMIUM:-}" ] || install_packages chromium,chromium-browser=chromium
+    $PYTEST "$@"
+}
+
+test_drill() {
+    use_containers
+    python -m tests.chaos.drill "$@"
+}
+
+test_encryption() {
+    use_cluster
+    use_etcd
+    $PYTEST "$@"
+}
+
+test_keys() {
+    use_containers
+    use_etcd
+    offline $PYTEST -x "$@"
+}
+
+test_kubelet() {
+    use_containers
+    KUBELET=${KUBELET:-$(program_path kubelet)}
+    export KUBELET
+    python -m tests.peers.kubelet.run "$@"
+}
+
+test_login() {
+    use_cluster
+    install_packages node=nodejs npm=npm
+    directory=$PWD/.cache/programs/oidc-provider-9.16.1
+    [ -d "$directory/node_modules/oidc-provider" ] ||
+        npm install --silent --ignore-scripts --prefix "$directory" oidc-provider@9.16.1
+    cp tests/manual/login/provider.mjs "$directory"
+    NODE=$(command -v node)
+    KUBE_APISERVER=${KUBE_APISERVER:-$(program_path kube-apiserver)}
+    export NODE KUBE_APISERVER OIDC_PROVIDER="$directory/provider.mjs"
+    $PYTEST "$@"
+}
+
+test_metrics_server() {
+    use_containers
+    server=$(program_path metrics-server)
+    go=$(sh tests/programs/go.sh)
+    source=$("$go" -C "$(dirname "$server")/go/metrics-server" mod download -json sigs.k8s.io/metrics-server |
+        sed -n 's/.*"Dir": "\(.*\)",/\1/p')
+    offline python -m tests.manual.metrics_server.run "$server" "$source/manifests/base"
+}
+
+test_monitoring() {
+    use_containers
+    get_programs promtool prometheus
+    python -m tests.manual.monitoring.rules "$(program_path promtool)"
+    offline python -m tests.manual.monitoring.run "$(program_path prometheus)"
+}
+
+test_odd() {
+    use_python
+    ODD_SEEDS=${ODD_SEEDS:-100} python -m pytest tests/unit/*/test_odd_*.py "$@"
+}
+
+test_services() {
+    use_containers
+    python -m tests.peers.services.run "$@"
+}
+
+test_why() {
+    case ${1:-} in kubernetes | knarr) ;; *) usage_error tests/manual.sh "expected kubernetes or knarr" ;; esac
+    use_containers
+    python -m tests.manual.why.run "$@"
+}
+
+case $name in -h | --help) show_help tests/manual.sh ;; esac
+[ "$(command -v "test_$name")" = "test_$name" ] || usage_error tests/manual.sh "unknown test '$name'"
 shift
-exec sh "$script" "$@"
+"test_$name" "$@"

@@ -1,20 +1,20 @@
 #!/bin/sh
-# Runs the tests. Each stage first installs and builds what it needs.
-# usage: sh tests/run.sh [STAGE ...]      no argument: lint rust sim python cluster
-#   quick     lint, and the unit tests of Rust and Python
-#   lint      formatting, lints, types, layers, generated files
-#   rust      all tests of the crates, some with a real etcd
-#   sim       the simulation of store and Raft
+# Runs the tests, and installs and builds what they need.
+# usage: sh tests/run.sh [STAGE ...]      no argument: lint python cluster rust
+#   quick     lint, and the fast unit tests of Rust and Python
+#   lint      formatting, lints, types, layers, licences, workflows, generated files
 #   python    tests/unit and tests/tidy
-#   cluster   servers, clients, containers, faults; needs root
-#   long      the slowest tests of that sort (tests/long.txt); needs root
+#   cluster   tests/api, chaos, clients, cluster and compatibility; needs root
+#   rust      all tests of the crates, some with a real etcd
+#   sim       only the simulation of store and Raft, which `rust` includes
+#   long      the slowest cluster tests (tests/long.txt); needs root
 # SEED=N: the seed of property tests (1). WORKERS=N: processes of pytest. KEEP_GOING=1: continue after a failed stage.
 # KUBECTL=FILE, ETCD=FILE, KUBE_SCHEDULER=FILE: test with these programs.
 set -eu
 cd "$(dirname "$0")/.."
-. deploy/lib.sh
+. tests/support/lib.sh
 
-stages=${*:-lint rust sim python cluster}
+stages=${*:-lint python cluster rust}
 for stage in $stages; do
     case $stage in
     quick | lint | rust | sim | python) ;;
@@ -25,113 +25,147 @@ for stage in $stages; do
 done
 
 seed=${SEED:-1}
-# one target directory and one profile for the wheel, the tests and clippy
+# The wheel, the tests and clippy share one target directory and one profile.
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$seed" PYTHONHASHSEED="$seed"
 cores=$(nproc)
 [ "$cores" -le 8 ] || cores=8 # tests/support/clusters.py has ports for 16 processes
-CRATES='--workspace --exclude knarr-py --exclude knarr-sim'
+CARGO_TEST='cargo test --release --locked -q'
+CRATES='--workspace --exclude knarr-py'
+CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warnings'
+# These modules have the golden objects, and the sources of the generated tables.
+GO_MODULES=$(printf 'k8s.io/%s@v0.34.2 ' api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v1.34.2
+CLUSTER_PROGRAMS='victoria-logs fluentforward'
+[ -n "${KUBECTL:-}" ] || CLUSTER_PROGRAMS="kubectl $CLUSTER_PROGRAMS"
+[ -n "${KUBE_SCHEDULER:-}" ] || CLUSTER_PROGRAMS="kube-scheduler $CLUSTER_PROGRAMS"
+# Without micromamba, the tests of S3 are skipped.
+! command -v micromamba >/dev/null || CLUSTER_PROGRAMS="weed $CLUSTER_PROGRAMS"
 
-use_rust() {
+# is_selected STAGE ...: whether one of them will run
+is_selected() {
+    for wanted in "$@"; do
+        case " $stages " in *" $wanted "*) return 0 ;; esac
+    done
+    return 1
+}
+
+# in_advance COMMAND ...: starts a download or build for a later stage, at the lowest priority. The stage repeats the command,
+# which then waits for this one's lock and reports any error. timeout passes a signal on to the command's children.
+in_advance() { timeout 4h nice -n 19 "$@" >/dev/null 2>&1 & }
+stop_jobs() {
+    jobs >/dev/null # the shell now forgets those that have ended
+    job_list=$(mktemp)
+    jobs -p >"$job_list" # dash lists no jobs in a pipe
+    while read -r job; do kill "$job" 2>/dev/null || true; done <"$job_list"
+    rm "$job_list"
+}
+trap stop_jobs EXIT
+trap 'exit 130' INT TERM HUP
+
+install_system_packages() {
+    if is_selected cluster long; then
+        node_packages
+        docker_packages
+        install_packages curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl strace=strace
+    fi
+    ! is_selected rust || install_packages strace=strace kill=procps
+    # Without root, the tests that need these are skipped.
+    ! is_selected python quick || [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount systemd-analyze=systemd
+}
+
+# Distributions build Python with profile-guided optimisation, unlike pyenv. The tests then need a fifth less CPU time.
+create_venv() {
+    [ ! -e .venv ] || return 0
+    PYTHON=$(PATH=/usr/bin && find_python /nonexistent && command -v "$PYTHON") || need_python "$PWD/.cache/python"
+    "$PYTHON" -m venv .venv
+}
+
+# Builds knarr, and meanwhile installs everything else.
+prepare_all() {
     build_packages
     need_rust
-}
-use_python() {
-    use_rust
-    build
-    .venv/bin/pip install --disable-pip-version-check -q -r tests/requirements.txt
-    . .venv/bin/activate
-}
-# Kubernetes' Go modules have golden objects, and the sources that the generated tables are compared with.
-use_go() {
-    go=$(sh tests/programs/go.sh 2>/dev/null) || { build && go=$(sh tests/programs/go.sh); } # without Go, it is installed into .venv
+    is_selected quick lint python cluster long rust || return 0
+    go=$(sh tests/programs/go.sh)
     PATH=$PATH:$(dirname "$go")
-    for module in k8s.io/api@v0.34.2 k8s.io/apimachinery@v0.34.2; do "$go" mod download "$module"; done
-}
-use_etcd() {
-    ETCD=$(sh tests/programs/etcd.sh)
-    export ETCD
+    programs=
+    ! is_selected lint quick || programs='actionlint cargo-deny'
+    ! is_selected cluster long || programs="$programs $CLUSTER_PROGRAMS"
+    etcd_command=true
+    ! is_selected cluster long rust || etcd_command='sh tests/programs/etcd.sh'
+    # The Go programs share packages, which are compiled only once if the builds take turns.
+    in_advance sh -c ". tests/support/lib.sh; get_programs $programs; $etcd_command"
+    ! is_selected quick lint python rust || in_advance "$go" mod download $GO_MODULES
+    ! is_selected quick lint python cluster long || create_venv
+    install_system_packages &
+    installer=$!
+    if is_selected quick lint python cluster long; then
+        build
+        export VIRTUAL_ENV="$PWD/.venv" # PyO3's build script looks for Python there
+        ! is_selected lint quick || in_advance $CLIPPY
+        use_python
+    fi
+    wait $installer
+    ! is_selected quick lint python rust || "$go" mod download $GO_MODULES
 }
 
 # The limits only end what hangs. pytest then prints a traceback, and cargo has named the test.
-cargo_test() { timeout --foreground 3600 cargo test --release --locked -q "$@"; }
-pytest() { python -m pytest -p timeout --timeout=900 --hypothesis-seed="$seed" "$@"; }
+cargo_test() { timeout --foreground 3600 $CARGO_TEST "$@"; }
+pytest() {
+    python -m pytest -p timeout --timeout=900 --hypothesis-seed="$seed" --dist loadfile --no-loadscope-reorder --durations=10 "$@"
+}
+# Python's tests often wait for other processes, so the Rust tests compile meanwhile.
+compile_in_advance() { ! is_selected rust || in_advance $CARGO_TEST $CRATES --no-run; }
 
 # A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
 
-clippy() { cargo clippy --release --locked --workspace --all-targets -q -- -D warnings; }
-
-prepare_lint() {
-    use_python
-    use_go
-    say "compiling for clippy"
-    clippy >/dev/null 2>&1 || true # run_lint reports its findings
-}
+prepare_lint() { get_programs actionlint cargo-deny; }
 run_lint() {
     cargo fmt --all --check &&
         ruff check -q . &&
         ruff format -q --check . &&
+        "$(program_path actionlint)" -shellcheck= -pyflakes= .github/workflows/*.yml &&
+        "$(program_path cargo-deny)" --locked check bans licenses sources &&
         mypy -p knarr -p tools &&
         lint-imports &&
         python -m tools generate --check &&
         sh python/dashboard-ui/build.sh --check &&
-        clippy
+        $CLIPPY
 }
 
 prepare_rust() {
-    use_rust
-    use_go
     use_etcd
-    install_packages strace=strace kill=procps
-    cargo_test $CRATES --no-run
+    $CARGO_TEST $CRATES --no-run
 }
 run_rust() { cargo_test $CRATES --no-fail-fast; }
 
-prepare_sim() {
-    use_rust
-    cargo_test -p knarr-sim --no-run
-}
+prepare_sim() { $CARGO_TEST -p knarr-sim --no-run; }
 run_sim() { cargo_test -p knarr-sim; }
 
-prepare_python() {
-    use_python
-    use_go
-    # Without root, the tests that need these are skipped.
-    [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount systemd-analyze=systemd
-}
-run_python() { pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" --dist loadfile; }
+prepare_python() { compile_in_advance; }
+run_python() { pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" "$@"; }
 
 prepare_cluster() {
-    node_packages
-    docker_packages
-    install_packages curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl strace=strace
-    use_python
+    compile_in_advance
+    get_programs $CLUSTER_PROGRAMS
     use_etcd
-    KUBECTL=$(sh tests/programs/kubectl.sh)
-    KUBE_SCHEDULER=$(sh tests/programs/kube-scheduler.sh)
-    export KUBECTL KUBE_SCHEDULER
-    for name in victoria-logs fluentforward; do sh tests/programs/get.sh $name >/dev/null; done
-    # Without micromamba, the tests of S3 are skipped.
-    ! command -v micromamba >/dev/null || sh tests/programs/get.sh weed >/dev/null
+    use_kubectl
 }
-# These tests mostly wait for other processes.
-cluster_tests() {
-    pytest tests --ignore tests/unit --ignore tests/tidy --ignore tests/manual -m "$1" -n "${WORKERS:-$((cores * 2))}" --dist loadfile \
-        --no-loadscope-reorder --durations=10
-}
-run_cluster() { cluster_tests 'not long'; }
+# This also collects tests/manual, so that a broken import there fails the stage.
+cluster_tests() { pytest tests --ignore tests/unit --ignore tests/tidy -m "$1" -n "${WORKERS:-$((cores * 2))}"; }
+run_cluster() { cluster_tests 'not long and not manual'; }
 
 prepare_long() { prepare_cluster; }
 run_long() { cluster_tests long; }
 
 prepare_quick() {
-    prepare_python
-    cargo_test $CRATES --lib --no-run
+    prepare_lint
+    $CARGO_TEST $CRATES --lib --no-run
 }
-run_quick() { run_lint && cargo_test $CRATES --lib && run_python; }
+run_quick() { run_lint && cargo_test $CRATES --lib && run_python -m 'not slow'; }
 
 start=$(date +%s)
 testing=0
 failed=
+prepare_all
 for stage in $stages; do
     say "stage $stage"
     "prepare_$stage"

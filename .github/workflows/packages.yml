@@ -4,7 +4,9 @@ on:
   push:
     tags: ["v*"]
   pull_request:
-    paths: [.github/workflows/packages.yml, deploy/**, pyproject.toml, tests/manual/packages/run.sh, tests/manual/packages/**]
+    paths: [.github/workflows/packages.yml, deploy/**, pyproject.toml, tests/manual/packages/**]
+  schedule:
+    - cron: "17 2 * * 6"
   workflow_dispatch:
 
 permissions:

@@ -12,13 +12,13 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
+from tests.support.programs import KNARR as KNARR
+from tests.support.programs import KUBERNETES as KUBERNETES
+from tests.support.programs import Unavailable as Unavailable
+
 FILE = Path(__file__).parents[1] / "results.json"
-KNARR, KUBECTL, KUBERNETES, VICTORIALOGS, KOPF = "knarr", "kubectl", "Kubernetes", "VictoriaLogs", "kopf"
+KUBECTL, VICTORIALOGS, KOPF = "kubectl", "VictoriaLogs", "kopf"
 FIRST_RELEASE, RELEASE = "7eed594", "5ec7ced"  # RELEASE is the last one
-
-
-class Unavailable(Exception):
-    """Something cannot be measured here. The message says why."""
 
 
 @dataclass(frozen=True)

@@ -1,6 +1,6 @@
 """Goal: what projects ship is accepted and runs. Method: kubectl applies manifests to a cluster in this process with
-hollow nodes: operator.yaml here, and those of well-known projects if the directory WORLD exists (../shared/world by
-default). golden.txt there lists what a real Kubernetes accepted."""
+hollow nodes: operator.yaml here, and those of well-known projects if WORLD names a directory with them.
+Its README.md has a table of the projects, and its golden.txt lists what a real Kubernetes accepted."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ import pytest
 from knarr import Cluster
 from knarr.codec import yaml_load_all
 
-from tests.support.clusters import KUBECTL, ROOT, eventually, run
+from tests.support.clusters import KUBECTL, eventually, run
 
-WORLD = Path(os.environ.get("WORLD", ROOT.parent / "shared" / "world"))
+WORLD = Path(os.environ.get("WORLD", ""))
 ALONE = 7  # so many projects, the first ones, need no custom resources
 DONE = {"knarr.dev/exit-code": "0", "knarr.dev/exit-after": "0.1"}
 
@@ -109,7 +109,7 @@ def test_an_operator_with_webhooks_is_accepted_and_runs(cluster: Cluster, tmp_pa
         assert cluster.client.get(kind, "harbor").webhooks[0].clientConfig.service.name == "operator"
 
 
-@pytest.mark.skipif(not WORLD.is_dir(), reason="WORLD names no directory with manifests of other projects")
+@pytest.mark.skipif("WORLD" not in os.environ, reason="WORLD names no directory with manifests of other projects")
 def test_what_projects_ship_is_accepted_and_runs(cluster: Cluster, tmp_path: Path) -> None:
     found = list(projects().items())
     assert len(found) == 12

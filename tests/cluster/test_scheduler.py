@@ -1,7 +1,7 @@
 """Goal: `knarr scheduler` schedules the pods of a cluster over HTTP, and of several processes one works while the
 others wait. A stock kube-scheduler does the same. Method: knarr's server, whose own scheduler leaves pods with another
-schedulerName alone. TARGET_KUBECONFIG selects another cluster, which must have a node. tests/programs/kube-scheduler.sh
-prints which kube-scheduler is used."""
+schedulerName alone. TARGET_KUBECONFIG selects another cluster, which must have a node. KUBE_SCHEDULER selects another
+kube-scheduler."""
 
 from __future__ import annotations
 
@@ -17,8 +17,9 @@ import pytest
 from knarr import Client, Cluster
 from knarr.sdk.sync import SyncClient
 
-from tests.support.clusters import KNARR, ROOT, eventually
+from tests.support.clusters import KNARR, eventually
 from tests.support.polling import DEADLINE_SECONDS
+from tests.support.programs import program
 
 CONFIGURATION = """
 apiVersion: kubescheduler.config.k8s.io/v1
@@ -130,12 +131,10 @@ def test_each_pod_gets_a_local_volume_of_its_own(client: tuple[SyncClient, str],
 
 def test_a_stock_kube_scheduler_works_here(client: tuple[SyncClient, str], tmp_path: Path) -> None:
     api, kubeconfig = client
-    printed = subprocess.run(
-        ["sh", ROOT / "tests/programs/kube-scheduler.sh"], check=True, stdout=subprocess.PIPE, text=True
-    )
+    scheduler = os.environ.get("KUBE_SCHEDULER") or program("kube-scheduler")
     connection = f"clientConnection: {{kubeconfig: {kubeconfig}}}\nleaderElection: {{resourceName: stock}}\n"
     (tmp_path / "stock.yaml").write_text(CONFIGURATION + connection)
-    command = [printed.stdout.strip(), "--config", tmp_path / "stock.yaml", "--secure-port=0"]
+    command = [scheduler, "--config", tmp_path / "stock.yaml", "--secure-port=0"]
     with (tmp_path / "log").open("wb") as log, subprocess.Popen(command, stderr=log) as process:
         try:
             for number in range(20):

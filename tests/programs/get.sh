@@ -1,8 +1,12 @@
 #!/bin/sh
 # Prints the path of a program that tests compare with or talk to, and first installs it in .cache/programs if it is missing.
 # usage: sh tests/programs/get.sh NAME [VERSION]
-#   etcd, etcdctl, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy, kustomize
+#   actionlint, kubectl, kube-apiserver, kube-controller-manager, kube-scheduler, kubelet, kube-proxy, kustomize
 #       from conda-forge where micromamba is installed and finds the version; else built from the Go module
+#   cargo-deny
+#       likewise from conda-forge; else built from crates.io
+#   etcd, etcdctl
+#       always built from the Go module: conda-forge and Debian 12 have only 3.4
 #   e2e.test, ginkgo, agnhost, nonewprivs, sample-apiserver
 #       the conformance suite and the programs in its images; always built from the Go module
 #   metrics-server, coredns
@@ -31,10 +35,10 @@ case $#:${1:-} in
 esac
 
 kubernetes=k8s.io/kubernetes
-conda_package= debian_package=
+conda_package= debian_package= crate=
 case $name in
-etcd) conda_package=etcd go_package=go.etcd.io/etcd/server/v3 ;;
-etcdctl) conda_package=etcd go_package=go.etcd.io/etcd/etcdctl/v3 ;;
+etcd) go_package=go.etcd.io/etcd/server/v3 ;;
+etcdctl) go_package=go.etcd.io/etcd/etcdctl/v3 ;;
 kubectl) conda_package=kubernetes-client go_package=$kubernetes/cmd/$name ;;
 kubelet | kube-proxy) conda_package=kubernetes-node go_package=$kubernetes/cmd/$name ;;
 kube-apiserver | kube-controller-manager | kube-scheduler) conda_package=kubernetes-server go_package=$kubernetes/cmd/$name ;;
@@ -50,6 +54,8 @@ fluentforward) module=github.com/open-telemetry/opentelemetry-collector-contrib/
 csi-mock) go_package=. ;;
 csi-lib) module=github.com/cert-manager/csi-lib go_package=. ;;
 csi-node-driver-registrar) module=github.com/kubernetes-csi/node-driver-registrar go_package=$module/cmd/$name ;;
+actionlint) conda_package=$name module=github.com/rhysd/$name go_package=$module/cmd/$name ;;
+cargo-deny) conda_package=$name crate=$name ;;
 helm) conda_package=kubernetes-helm ;;
 argocd) conda_package=argocd-cli ;;
 traefik | redis-server | prometheus) conda_package=$name ;;
@@ -67,6 +73,8 @@ victoria-logs) project=$name version=${2:-1.52.2} ;;
 fluentforward) project=$name version=${2:-0.165.1} ;;
 csi-lib) project=$name version=${2:-0.12.0} ;;
 csi-node-driver-registrar) project=$name version=${2:-1.3.1-0.20261123145223-94d9281501c9} ;;
+actionlint) project=$name version=${2:-1.7.12} ;;
+cargo-deny) project=$name version=${2:-0.19.0} ;;
 helm) project=$name version=${2:-4.2.0} ;;
 argocd) project=$name version=${2:-3.4.3} ;;
 traefik) project=$name version=${2:-3.7.1} ;;
@@ -98,6 +106,15 @@ from_debian() {
     ln -sf "root/usr/bin/$name" "$program"
 }
 
+from_crate() {
+    [ -n "$crate" ] || return 1
+    say "building $name $version from crates.io"
+    need_rust
+    env -u CARGO_TARGET_DIR cargo install -q --locked --debug --root "$directory" "$crate@$version" >&2 ||
+        fail "cannot build $name" "install micromamba, which downloads it"
+    ln -sf "bin/$name" "$program"
+}
+
 # Kubernetes' go.mod names its libraries as directories. Outside its repository they are modules with their own versions.
 require_kubernetes() {
     "$go" mod download "$kubernetes@v$version"
@@ -125,9 +142,10 @@ from_go_module() {
         ldflags="$ldflags $stamp.gitVersion=v$version $stamp.gitMajor=1 $stamp.gitMinor=${conda_version#1.}"
     fi
     if [ "$name" = e2e.test ]; then set -- test -c -vet=off; else set -- build; fi
+    gcflags=-dwarf=false
     # Nothing measures these programs, and they compile faster without optimization.
-    case $project:$conda_package in kubernetes: | metrics-server: | coredns:) set -- "$@" -gcflags 'all=-N -l -dwarf=false' ;; esac
-    "$go" "$@" -ldflags "$ldflags" -o "$name" "$go_package"
+    case $project:$conda_package in kubernetes: | metrics-server: | coredns:) gcflags="-N -l $gcflags" ;; esac
+    "$go" "$@" -gcflags "all=$gcflags" -ldflags "$ldflags" -o "$name" "$go_package"
     mv "$name" "$program"
 }
 
@@ -135,6 +153,6 @@ if [ ! -x "$program" ]; then
     mkdir -p "$directory"
     exec 9>"$directory/lock"
     flock 9 # tests that run in parallel ask at the same time
-    [ -x "$program" ] || from_debian || from_conda_forge || from_go_module >&2
+    [ -x "$program" ] || from_debian || from_conda_forge || from_crate || from_go_module >&2
 fi
 echo "$program"

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from playwright.sync_api import Browser, sync_playwright
 
-from bench.harness.results import Unavailable
+from tests.support.programs import Unavailable
 
 # The browser contacts nothing by itself, and resolves no name.
 FLAGS = (

@@ -20,9 +20,8 @@ from knarr.cluster.address import default_node_ip
 from knarr.cluster.pki.host_certificates import ensure_authority, ensure_token_key
 from knarr.kits.crypto.certificates import PEM, Leaf, make_key, pem_of_key, sign
 
-from bench.harness.results import KUBERNETES, Unavailable
 from tests.support.processes import exit_on_sigterm
-from tests.support.programs import program
+from tests.support.programs import KUBERNETES, Unavailable, program
 from tests.support.servers import free_port, is_listening
 from tests.support.sides import DEFAULT_ACCOUNT, NODE, READY_SECONDS_MAX, Side, load_images, require_containers
 

@@ -8,6 +8,11 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
+KNARR, KUBERNETES = "knarr", "Kubernetes"
+
+
+class Unavailable(Exception):
+    """Something cannot run on this machine. The message says why."""
 
 
 @cache

@@ -16,9 +16,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Self
 
-from bench.harness.results import KNARR, Unavailable
 from tests.support.http2 import Connection
-from tests.support.programs import ROOT
+from tests.support.programs import KNARR, ROOT, Unavailable
 from tests.support.servers import free_port, is_listening
 
 NODE = "bench"

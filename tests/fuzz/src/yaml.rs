@@ -37,7 +37,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let files = [
         include_str!("../../../deploy/examples/hello/hello.yaml"),
         include_str!("../../unit/controllers/ordinary_objects.yaml"),
-        include_str!("../../vm/workloads.yaml"),
+        include_str!("../../manual/vm/workloads.yaml"),
     ];
     let mut seeds = crate::string_literals(include_str!("../../../rust/knarr-value/src/yaml/tests.rs"));
     seeds.extend(files.iter().flat_map(|file| file.split("\n---")).map(Vec::from));

@@ -58,7 +58,7 @@ def ready(cluster: Cluster) -> int:
 
 def main() -> None:
     program = subprocess.run(
-        ["sh", HERE.parent / "helm.sh"], stdout=subprocess.PIPE, text=True, check=True
+        ["sh", HERE.parents[1] / "programs" / "helm.sh"], stdout=subprocess.PIPE, text=True, check=True
     ).stdout.strip()
     chart, wait = str(HERE / "chart"), ("--wait", "--wait-for-jobs", "--timeout=60s")
     with Cluster() as cluster, tempfile.TemporaryDirectory() as home:

@@ -4,7 +4,7 @@
 # Both come from Debian sid and are unpacked into .cache/runtimes, not installed. Delete it to get newer ones.
 set -eu
 cd "$(dirname "$0")/../../.."
-. deploy/lib.sh
+. tests/support/lib.sh
 
 runtimes=$PWD/.cache/runtimes
 
@@ -29,21 +29,20 @@ fetch_runtimes() (
     rm -rf "$runtimes.new"
 )
 
+case ${1:-} in -h | --help) show_help tests/manual/runtimes/run.sh ;; esac
 [ "$(id -u)" = 0 ] || fail "these tests need root" "run it as root"
-build_packages
 node_packages
 docker_packages
-build
-.venv/bin/python -m pip install --disable-pip-version-check -q -r tests/requirements.txt
+use_python
 [ -d "$runtimes" ] || fetch_runtimes
 
 # runc and the CNI plugins stay the machine's: sid's runc needs sid's C library.
-PATH=$runtimes/usr/bin:$runtimes/usr/sbin:$PWD/.venv/bin:$PATH
+PATH=$runtimes/usr/bin:$runtimes/usr/sbin:$PATH
 DOCKERD_CONFIG='{"features": {"containerd-snapshotter": true}}'
-KUBECTL=$(sh tests/programs/kubectl.sh)
-export PATH DOCKERD_CONFIG KUBECTL
+use_kubectl
+export PATH DOCKERD_CONFIG
 for program in containerd dockerd; do
     $program --version || fail "sid's $program does not run on this system" "use a newer Debian release"
 done
-exec python -m pytest tests/cluster/agent/test_runtime.py tests/cluster/agent tests/cluster/test_containerd.py \
+exec python -m pytest tests/cluster/agent tests/cluster/test_containerd.py \
     tests/cluster/test_images.py tests/cluster/test_mixed_hosts.py tests/cluster/test_lifecycle_cri.py "$@"

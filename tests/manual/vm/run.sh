@@ -4,13 +4,13 @@
 #        DEB=FILE: test this package instead of building one
 set -eu
 cd "$(dirname "$0")/../../.."
-. deploy/lib.sh
+. tests/support/lib.sh
 
+case ${1:-} in -h | --help) show_help tests/manual/vm/run.sh ;; esac
 [ "$(id -u)" = 0 ] || fail "building the guest's disk needs root" "run as root"
 install_packages qemu-system-x86_64=qemu-system-x86 qemu-img=qemu-utils mmdebstrap=mmdebstrap mke2fs=e2fsprogs ssh=openssh-client \
     systemctl=systemd busybox=busybox-static /usr/share/keyrings/debian-archive-keyring.gpg=debian-archive-keyring
-BUILD_ONLY=1 sh deploy/up.sh
-.venv/bin/python -m pip install --disable-pip-version-check -q -r tests/requirements.txt
+use_python
 
 if [ -z "${DEB:-}" ]; then
     rm -rf .cache/vm/dist
@@ -22,6 +22,6 @@ if [ ! -e .cache/vm/disk.raw ] || [ tests/manual/vm/disk.sh -nt .cache/vm/disk.r
     sh tests/manual/vm/disk.sh "$PWD/.cache/vm"
 fi
 
-KUBECTL=$(sh tests/programs/kubectl.sh)
-export DEB KUBECTL
-exec .venv/bin/python -m pytest tests/manual/vm/test_guest.py -vv --durations=0 "$@"
+use_kubectl
+export DEB
+exec .venv/bin/python -m pytest -m manual tests/manual/vm/test_guest.py -vv --durations=0 "$@"

@@ -31,7 +31,8 @@ def main(side: str, *arguments: str) -> int:
     with (Peer(directory, flags=flags) if side == "kubernetes" else Knarr(directory)).running(node=True) as cluster:
         environment = os.environ | {"TARGET_KUBECONFIG": str(cluster.kubeconfig), "NODE_PID": str(cluster.node()[0])}
         files = [ROOT / "tests/cluster/diagnosis/test_broken.py", HERE / "test_whole_cluster.py", HERE / "test_slow.py"]
-        return subprocess.run([sys.executable, "-m", "pytest", *files, *arguments], env=environment).returncode
+        command = [sys.executable, "-m", "pytest", "-m", "manual or not manual", *files, *arguments]
+        return subprocess.run(command, env=environment).returncode
 
 
 if __name__ == "__main__":

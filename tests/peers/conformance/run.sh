@@ -10,7 +10,7 @@
 set -eu
 caller=$PWD
 cd "$(dirname "$0")/../../.."
-. deploy/lib.sh
+. tests/support/lib.sh
 
 case ${1:-} in -h | --help) show_help tests/peers/conformance/run.sh ;; esac
 [ "$(id -u)" = 0 ] || fail "containers need root" "run as root"
@@ -30,9 +30,8 @@ if [ ! -d "$cache/debian" ]; then
         bookworm "$cache/debian.new" >"$cache/debian.log" || fail "debootstrap failed" "see $cache/debian.log"
     mv "$cache/debian.new" "$cache/debian"
 fi
-for program in e2e.test ginkgo; do sh tests/programs/get.sh $program >/dev/null; done
-KUBECTL=${KUBECTL:-$(sh tests/programs/get.sh kubectl)}
-export KUBECTL
+get_programs e2e.test ginkgo
+use_kubectl
 if [ ! -e "$cache/images.tar" ] || [ tests/peers/conformance/images.py -nt "$cache/images.tar" ]; then
     say "building the test images"
     .venv/bin/python -m tests.peers.conformance.images "$cache/debian" "$cache/images.tar.new"
@@ -41,4 +40,4 @@ fi
 
 # The hosts' network has no way out, and leaves the machine's own alone.
 cd "$caller"
-exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$checkout/.venv/bin/python" -m tests.peers.conformance.run "$@"
+offline "$checkout/.venv/bin/python" -m tests.peers.conformance.run "$@"

@@ -59,9 +59,9 @@ def report(kubelet: dict[str, Any], knarr: dict[str, Any]) -> int:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="sh tests/manual.sh kubelet")
-    parser.add_argument("--only", choices=SIDES)
-    parser.add_argument("--record", action="store_true")
-    parser.add_argument("patterns", nargs="*", default=["*"])
+    parser.add_argument("--only", choices=SIDES, help="knarr alone is compared with this machine's recording")
+    parser.add_argument("--record", action="store_true", help="save kubelet's side for the suite")
+    parser.add_argument("patterns", nargs="*", default=["*"], help="names of cases, such as 'resize-*'")
     options = parser.parse_args()
     names = [name for name in all_cases() if any(fnmatch(name, pattern) for pattern in options.patterns)]
     if not names:

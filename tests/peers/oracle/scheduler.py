@@ -126,7 +126,7 @@ def main() -> int:
         print(f"{len(cases)} decisions of kube-scheduler, {placed} of them with a node", flush=True)
         if given.out:
             return 0
-        test = ("cargo", "test", "--release", "--locked", "-p", "knarr-scheduler", "--test", "decisions")
+        test = ("cargo", "test", "--release", "--locked", "-p", "knarr-scheduler", "--test", "main", "decisions::")
         return subprocess.run(test, cwd=ROOT, env=os.environ | {"DECISIONS": str(out)}, check=False).returncode
 
 

@@ -1,0 +1,54 @@
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 2 * * 6"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  manual:
+    name: ${{ matrix.test }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    strategy:
+      fail-fast: false
+      matrix:
+        # packages.yml runs `packages`. `runtimes` needs a Debian host.
+        test:
+          - conformance
+          - upgrade
+          - drill
+          - authorization
+          - backups
+          - clients
+          - controllers
+          - csi
+          - dashboard
+          - encryption
+          - fuzz
+          - helm
+          - histories
+          - keys
+          - kubelet
+          - login
+          - manifests
+          - metrics_server
+          - monitoring
+          - odd
+          - scheduler
+          - services
+          - vm
+          - why knarr
+          - why kubernetes
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: rustup toolchain install
+      - run: sudo env PATH="$PATH" RUSTUP_HOME="$HOME/.rustup" sh tests/manual.sh ${{ matrix.test }}

@@ -1,0 +1,65 @@
+"""Decides which stage of tests/run.sh runs a test, and in which order the files run.
+
+Each entry is the beginning of test ids, relative to tests/. * stands for any text.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+LONG = [line for line in (Path(__file__).parents[1] / "long.txt").read_text().splitlines() if line and line[0] != "#"]
+# The stage `quick` leaves these to the stage `python`. They search at random, run mypy or start many servers.
+SLOW = [
+    "unit/load/test_run.py",
+    "unit/*/test_odd_*.py",
+    "unit/sdk/test_*.py",
+    "unit/controllers/test_*_safety.py",
+    "unit/controllers/test_large_objects.py",
+    "unit/controllers/test_server.py",
+    "tidy/test_core.py",
+    "tidy/test_generated.py",
+]
+# These start first, so that all processes of pytest finish at about the same time.
+LONGEST_FILES = [
+    "cluster/test_recovery.py",
+    "clients/test_own_kubectl.py",
+    "clients/test_kubectl_pods.py",
+    "cluster/test_lifecycle.py",
+    "cluster/agent/test_agent.py",
+    "chaos/test_etcd.py",
+    "chaos/test_kills.py",
+    "chaos/test_masters.py",
+    "cluster/test_masters.py",
+    "cluster/test_lifecycle_hosts.py",
+    "clients/test_kubectl_api.py",
+    "cluster/test_join.py",
+    "cluster/test_join_hosts.py",
+    "cluster/test_services_recording.py",
+    "cluster/test_etcd.py",
+    "cluster/test_node_life.py",
+    "cluster/test_masters_lead.py",
+    "cluster/test_pod_network.py",
+    "cluster/test_status.py",
+    "cluster/test_store_quota.py",
+    "cluster/test_backups.py",
+    *SLOW,
+]
+
+
+def _compile(entries: list[str]) -> re.Pattern[str]:
+    """Returns a pattern with one group for each entry."""
+    return re.compile("|".join(f"(tests/{'.*'.join(map(re.escape, entry.split('*')))})" for entry in entries))
+
+
+_MARKERS = {"long": _compile(LONG), "slow": _compile(SLOW), "manual": _compile(["manual/"])}
+_ORDER = _compile(LONGEST_FILES)
+
+
+def markers(test_id: str) -> list[str]:
+    return [marker for marker, pattern in _MARKERS.items() if pattern.match(test_id)]
+
+
+def rank(test_id: str) -> int:
+    match = _ORDER.match(test_id.partition("::")[0])
+    return match.lastindex if match else len(LONGEST_FILES) + 1

@@ -1,0 +1,58 @@
+"""Goal: a rename cannot silently break a test or benchmark that tests/run.sh does not run. Method: imports their
+modules, and compares the lists of tests with the tree."""
+
+from __future__ import annotations
+
+import pkgutil
+import re
+import sys
+
+import pytest
+import yaml
+
+from bench.harness.main import PARTS
+from tests.support import stages
+from tests.support.clusters import ROOT, run
+
+TESTS = ROOT / "tests"
+# These run in virtual environments of their own, and import nothing of this project.
+FOREIGN_PROGRAMS = {"with_kopf.py", "with_kr8s.py"}
+
+
+def test_every_script_and_benchmark_can_be_imported() -> None:
+    modules = [
+        ".".join(path.relative_to(ROOT).with_suffix("").parts)
+        for path in sorted([*TESTS.rglob("*.py"), *(ROOT / "bench").rglob("*.py")])
+        if not path.name.startswith(("test_", "__init__")) and path.name not in FOREIGN_PROGRAMS
+    ]
+    done = run(sys.executable, "-c", f"import {', '.join(modules)}", PYTHONPATH=str(ROOT))
+    assert done.code == 0, done.err
+
+
+def test_every_benchmark_names_a_function() -> None:
+    assert [part for part, name in PARTS.items() if not callable(pkgutil.resolve_name(name))] == []
+
+
+def test_every_test_is_in_a_file_that_pytest_collects() -> None:
+    others = [path for path in TESTS.rglob("*.py") if not path.name.startswith("test_")]
+    assert [path for path in others if re.search(r"^ *(async )?def test_", path.read_text(), re.M)] == []
+
+
+@pytest.mark.parametrize("lines", [stages.LONG, stages.SLOW, stages.LONGEST_FILES], ids=["long", "slow", "longest"])
+def test_listed_tests_exist(lines: list[str]) -> None:
+    def exists(line: str) -> bool:
+        files, _, test = line.partition("::")
+        name = re.split(r"[*\[]", test)[0]
+        return any(f"def {name}" in path.read_text() for path in TESTS.glob(files))
+
+    assert [line for line in lines if not exists(line)] == []
+
+
+def test_the_manual_tests_are_documented_and_run_weekly() -> None:
+    names = set(re.findall(r"^test_(\w+)\(\)", (TESTS / "manual.sh").read_text(), re.M))
+    names |= {script.parent.name for script in TESTS.glob("*/*/run.sh")}
+    assert {path.parent.name for path in TESTS.glob("manual/*/*.py")} <= names
+    assert names <= set(re.findall(r"^\| `(\w+)", (ROOT / "docs" / "testing.md").read_text(), re.M))
+    workflow = yaml.safe_load((ROOT / ".github" / "workflows" / "weekly.yml").read_text())
+    weekly = {command.split()[0] for command in workflow["jobs"]["manual"]["strategy"]["matrix"]["test"]}
+    assert weekly == names - {"packages", "runtimes"}
