@@ -194,6 +194,20 @@ async def test_a_namespace_has_a_share_of_the_searches_and_those_without_a_clien
     assert stuck.calls == ["a", "later"]
 
 
+async def test_a_namespace_over_its_cpu_share_waits_once_another_one_searches(collector, stuck, monkeypatch):
+    monkeypatch.setattr(LogQuery, "compile", lambda query: query)
+    monkeypatch.setattr(search, "KEEP_ALIVE_SECONDS", 0.01)
+    monkeypatch.setattr(search, "NAMESPACE_CORES", 1e-9)
+    monkeypatch.setattr("knarr.kits.cpu_share.BURST_CPU_SECONDS", 0)
+    stuck.released.set()
+    searches = LogSearches(collector, "a")
+    for namespace, pod in (("noisy", "a"), ("noisy", "b"), ("shop", "c")):
+        await records(searches.search(LogQuery(namespace=namespace, pod=pod)))
+    delayed = searches.search(LogQuery(namespace="noisy", pod="d"))
+    assert await anext(delayed) == b"\n" and stuck.calls == ["a", "b"]
+    await delayed.aclose()
+
+
 async def test_label_changes_neither_queue_up_nor_delay_the_start_of_another_namespaces_pod(collector, stuck):
     container = SimpleNamespace(name="app", attempt=0, state=ContainerState.RUNNING)
     for change in range(10):

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
+from knarr.apiserver.context import RouteContext
 from knarr.apiserver.http import StreamedResponse
 from knarr.apiserver.log_search.fan_out import NODES_MAX, FanOut
 from knarr.apiserver.log_search.nodes import NodeList, read_node
 from knarr.errors import StatusError
 from knarr.logs.query import LogQuery
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 _WEIGHT_MIN: Final = 32
 """A search counts as at least this many nodes."""
@@ -21,7 +19,7 @@ _BYTES_PER_NODE: Final = 1 << 20
 _response = partial(StreamedResponse, "log searches", "application/x-ndjson", keep_alive=b"\n")
 
 
-def start(server: ApiServer, query: LogQuery) -> StreamedResponse:
+def start(server: RouteContext, query: LogQuery) -> StreamedResponse:
     """Raises StatusError."""
     if server.logs.store is not None:
         from knarr.apiserver.log_search import victorialogs
