@@ -14,7 +14,7 @@ from typing import Any
 from knarr import Client
 from knarr.sdk.sync import SyncClient
 
-from bench import latency
+from bench.harness import latency
 from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, Figure
 from tests.support.host_clusters import two_hosts

@@ -6,8 +6,8 @@ import time
 from pathlib import Path
 
 from bench.harness.isolation import isolated
+from bench.harness.latency import ready_seconds
 from bench.harness.results import Figure, column
-from bench.latency import ready_seconds
 from tests.support import peer, processes
 from tests.support.programs import program
 from tests.support.sides import Knarr, Side

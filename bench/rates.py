@@ -1,4 +1,4 @@
-"""The same API requests to Kubernetes and to knarr: their rate and the server's CPU time. The client is bench/kload."""
+"""The same API requests to Kubernetes and to knarr: their rate and the server's CPU time. The client is kload."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Rate:
 def kload() -> Path:
     built = ROOT / ".cache" / "programs" / "kload"
     command: list[str | Path] = [go(), "build", "-buildvcs=false", "-ldflags=-s -w", "-o", built]
-    subprocess.run(command, cwd=ROOT / "bench" / "kload", env=os.environ | {"CGO_ENABLED": "0"}, check=True)
+    subprocess.run(command, cwd=ROOT / "bench/harness/kload", env=os.environ | {"CGO_ENABLED": "0"}, check=True)
     return built
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 from knarr import Client
 
 from bench.harness.isolation import isolated
+from bench.harness.latency import pod
 from bench.harness.results import Figure, column
-from bench.latency import pod
 from tests.support import processes
 from tests.support.sides import Knarr
 

@@ -1,17 +1,17 @@
 #!/bin/sh
 # Measures the time from a built package to a served page: install, start a cluster, deploy the example, fetch its page.
-# usage: sh bench/install.sh FILE.deb      as root
+# usage: sh bench/install/run.sh FILE.deb      as root
 # The system packages are installed first and not counted. knarr itself goes into overlays in a private mount namespace,
 # and has a network namespace with no way out.
 set -eu
 caller=$PWD
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 . deploy/lib.sh
 
 case $#:${1:-} in
-1:-h | 1:--help) show_help bench/install.sh ;;
+1:-h | 1:--help) show_help bench/install/run.sh ;;
 1:*.deb) package=$(cd "$caller" && realpath -e -- "$1") ;;
-*) usage_error bench/install.sh "expected one .deb" ;;
+*) usage_error bench/install/run.sh "expected one .deb" ;;
 esac
 [ "$(id -u)" = 0 ] || fail "containers need root" "run as root"
 
@@ -20,7 +20,7 @@ if [ -z "${KNARR_BENCH_SCRATCH:-}" ]; then
     scratch=$(mktemp -d /var/tmp/knarr-bench-XXXXXX)
     trap 'rm -rf "$scratch"' EXIT
     trap 'exit 130' INT TERM HUP
-    KNARR_BENCH_SCRATCH=$scratch unshare --mount --net sh bench/install.sh "$package"
+    KNARR_BENCH_SCRATCH=$scratch unshare --mount --net sh bench/install/run.sh "$package"
     exit
 fi
 

@@ -1,4 +1,4 @@
-"""The time from a built package to a served page, as install.sh measures it."""
+"""The time from a built package to a served page, as run.sh measures it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def measure(_directory: Path) -> list[Figure]:
     if not packages:
         raise Unavailable("there is no package in dist/; build it with `sh deploy/package.sh`")
     done = subprocess.run(
-        ["sh", ROOT / "bench" / "install.sh", packages[-1]], stdout=subprocess.PIPE, text=True, check=True
+        ["sh", ROOT / "bench" / "install" / "run.sh", packages[-1]], stdout=subprocess.PIPE, text=True, check=True
     )
     steps = re.findall(r"^(.+?) +([\d.]+) s$", done.stdout, re.M)
     return [Figure(step, "s", {KNARR: float(seconds)}) for step, seconds in steps]

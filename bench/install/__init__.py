@@ -1,0 +1,1 @@
+"""The installation of a package on a fresh host."""
