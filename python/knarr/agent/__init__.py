@@ -60,8 +60,11 @@ def run(
 
 
 def preflight(cri: str | None, docker: str | None = None) -> tuple[str, str] | None:
-    """(message, hint) if this machine lacks something for real containers, else None. cri: an endpoint, or None for
-    knarr's own containerd. docker: the endpoint of a Docker Engine to use instead; "" for the usual one."""
+    """Return a message and a hint if this machine cannot run real containers, else None.
+
+    cri: an endpoint, or None for knarr's own containerd.
+    docker: the endpoint of a Docker Engine to use instead, or "" for the default one.
+    """
     from .host import requirements
     from .host.paths import cni_bin_dir
 
@@ -113,7 +116,7 @@ def end_lost_node(data_dir: str, node: str) -> None:
 
 
 def remove_leftovers() -> None:
-    """Remove what the pods of a deleted node shared in this network namespace."""
+    """Remove the bridge and the rules that a deleted node left in this network namespace."""
     from .node import leftovers
 
     leftovers.remove(node_config("", "", ""))

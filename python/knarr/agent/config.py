@@ -19,76 +19,51 @@ LEVEL = "v1.34.2"
 
 @dataclass(frozen=True, kw_only=True)
 class AgentConfig:
-    """One node.
+    """The settings of one node."""
 
-    kubeconfig: path of a kubeconfig whose user is system:node:NODE_NAME.
-    node_ip: the address of the node, IPv4 or IPv6 text. data_dir: the folder everything of this agent lives in.
-    runtime: "cri", "docker" or "hollow". docker_endpoint: "unix:///path", "" for Docker's usual one.
-    cri_endpoint: "" starts and supervises a containerd below data_dir; otherwise
-    "unix:///path" of a runtime that is used as it is (its CNI configuration too).
-    cluster_dns: addresses written into resolv.conf of ClusterFirst pods, () for none.
-    cluster_cidr: where all pods of the cluster are; this node's own range is its Node's spec.podCIDR, unless
-    pod_cidr names one.
-    port: where the node server listens (registered in the Node's daemonEndpoints), 0: none is started.
-    tls_cert, tls_key, client_ca: files of that server. pki_dir: the certificates whose expiry the metrics show.
-    renewal_failures: the file with the number of their failed renewals.
-    labels: the Node has them whenever the agent starts. taints: a new Node begins with them (key, value, effect).
-    eviction_hard: below what the node evicts pods, by a kubelet's signals (quantities, percentages); None: its
-    defaults. host_paths: whether this agent has the folders that there is one of on a machine (hostpaths.py).
-    system_reserved: quantities by resource name that pods cannot request. pod_max_pids: None for no limit.
-    system_reserved_memory: bytes that are not allocatable either, unless eviction_hard has memory.available.
-    pod_routing: "auto" routes directly within a subnet and tunnels between subnets; "vxlan" always tunnels.
-    proxy_kubeconfig: of the user system:kube-proxy; None runs no service proxy, DNS, routes or policies.
-    dns_address: the Service address at which this node answers DNS queries. api_address: that of `kubernetes`.
-    cluster_ports: further TCP ports of this host that no Service or pod may take. cluster_servers: the same for other
-    hosts, as host and port; the host "" stands for all.
-    logs: None runs no log store. own_logs: the files of knarr's processes that it collects too, by their names.
-    volumes_path: an existing directory for new `local-path` volumes; None: `volumes` in data_dir.
-    """
-
-    kubeconfig: Path
+    kubeconfig: Path  # Its user is system:node:NODE_NAME.
     node_name: str
     node_ip: str
     data_dir: Path
-    runtime: str = "cri"
-    cri_endpoint: str = ""
-    docker_endpoint: str = ""
+    runtime: str = "cri"  # "cri", "docker" or "hollow"
+    cri_endpoint: str = ""  # "unix:///path" of a runtime with its own CNI; "" starts knarr's containerd.
+    docker_endpoint: str = ""  # "unix:///path", or "" for Docker's default
     sandbox_image: str = "knarr.dev/pause:1"
-    cluster_dns: tuple[str, ...] = ()
+    cluster_dns: tuple[str, ...] = ()  # the nameservers of ClusterFirst pods
     cluster_domain: str = "cluster.local"
     cluster_cidr: str = "10.244.0.0/16"
-    pod_cidr: str = ""
+    pod_cidr: str = ""  # It overrides the Node's spec.podCIDR.
     bridge: str = "knarr0"
     cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
-    port: int = 10250
+    port: int = 10250  # 0 starts no node server.
     bind: str = "0.0.0.0"
     tls_cert: Path | None = None
     tls_key: Path | None = None
     client_ca: Path | None = None
-    pki_dir: Path | None = None
-    renewal_failures: Path | None = None
-    labels: Mapping[str, str] = field(default_factory=dict)
-    taints: Sequence[Mapping[str, str]] = ()
+    pki_dir: Path | None = None  # The metrics show when its certificates expire.
+    renewal_failures: Path | None = None  # a file with the number of failed certificate renewals
+    labels: Mapping[str, str] = field(default_factory=dict)  # They are set at every start.
+    taints: Sequence[Mapping[str, str]] = ()  # They are set only on a new Node.
     max_pods: int = 110
-    system_reserved_memory: int = 100 << 20
+    system_reserved_memory: int = 100 << 20  # It applies unless eviction_hard has memory.available.
     resolv_conf: Path = Path("/etc/resolv.conf")
     dns_stub_domains: Mapping[str, Sequence[tuple[str, int]]] = field(default_factory=dict)
     log_max_bytes: int = 10 << 20
     log_max_files: int = 5
     allowed_unsafe_sysctls: tuple[str, ...] = ()
-    eviction_hard: Mapping[str, str] | None = None
-    host_paths: bool = False
-    system_reserved: Mapping[str, str] = field(default_factory=dict)
-    pod_max_pids: int | None = None
-    pod_routing: str = "auto"
-    proxy_kubeconfig: Path | None = None
-    dns_address: str = ""
-    api_address: str = ""
-    cluster_ports: tuple[int, ...] = ()
-    cluster_servers: tuple[tuple[str, int], ...] = ()
-    logs: LogSettings | None = None
-    own_logs: Mapping[str, Path] = field(default_factory=dict)
-    volumes_path: Path | None = None
+    eviction_hard: Mapping[str, str] | None = None  # thresholds by kubelet's signals; None for the defaults
+    host_paths: bool = False  # whether to provide /var/lib/kubelet and the like; see kubelet_directories.py
+    system_reserved: Mapping[str, str] = field(default_factory=dict)  # quantities that pods cannot request
+    pod_max_pids: int | None = None  # With None, only the namespace's share applies.
+    pod_routing: str = "auto"  # "auto" tunnels only between subnets, and "vxlan" always does.
+    proxy_kubeconfig: Path | None = None  # None turns off the service proxy, DNS, routes and policies.
+    dns_address: str = ""  # the Service address at which this node answers DNS queries
+    api_address: str = ""  # the address of the Service `kubernetes`
+    cluster_ports: tuple[int, ...] = ()  # TCP ports of this host that no Service or pod may take
+    cluster_servers: tuple[tuple[str, int], ...] = ()  # the same for other hosts; the host "" means all
+    logs: LogSettings | None = None  # None turns off the log store.
+    own_logs: Mapping[str, Path] = field(default_factory=dict)  # log files of knarr's processes, by name
+    volumes_path: Path | None = None  # an existing directory for new `local-path` volumes
 
     @property
     def real(self) -> bool:
@@ -103,7 +78,7 @@ class AgentConfig:
 
     @property
     def cni_dir(self) -> Path:
-        """net.d with the runtime's CNI configuration, ipam with the addresses in use."""
+        """It holds the CNI configuration in net.d, and the allocated addresses in ipam."""
         return self.data_dir / "agent" / "cni"
 
     @property
@@ -132,6 +107,6 @@ def instance_id(config: AgentConfig) -> str:
     return _instance_id(config.data_dir, config.node_name)
 
 
-@lru_cache  # asked for several times a pod, and each look at the folder's real name costs as much as a request
+@lru_cache  # Each pod needs it several times, and resolving the path is slow.
 def _instance_id(data_dir: Path, node_name: str) -> str:
     return short_id(str(data_dir.resolve()), node_name)

@@ -1,4 +1,4 @@
-"""What the agent does when the cluster replaces its keys or removes a host."""
+"""Replaces the node's credentials when the cluster rotates its keys or removes a host."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .server.dispatch import NodeApi
 from .volumes.projected import TOKEN_SECONDS
 
 POLL_SECONDS = 0.1
-WRITE_SECONDS_MAX = 30.0  # then the pods that still have an old token are reported
+WRITE_SECONDS_MAX = 30.0
 PODS_SHOWN_MAX = 5
 
 
@@ -46,7 +46,7 @@ class Credentials:
 
 
 def _projected_tokens(pod: Mapping[str, Any]) -> Iterator[tuple[str, str, int]]:
-    """The volume, audience and lifetime of each."""
+    """Yield the volume name, audience and lifetime of each token."""
     for volume in pod["spec"].get("volumes") or ():
         for source in (volume.get("projected") or {}).get("sources") or ():
             if token := source.get("serviceAccountToken"):

@@ -40,12 +40,11 @@ class VolumeUnavailable(OSError):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """directory: the volume's parent; "" for the default, which moves with the data directory. disk: the id there.
-    claim (NAMESPACE/NAME), size, policy: as of the last mount. Unknown values are ""."""
+    """A volume as of its last mount. Unknown values are ""."""
 
-    directory: str = ""
-    disk: str = ""
-    claim: str = ""
+    directory: str = ""  # the volume's parent, or "" for the default, which moves with the data directory
+    disk: str = ""  # the disk id in that directory
+    claim: str = ""  # NAMESPACE/NAME
     size: str = ""
     policy: str = ""
 
@@ -61,8 +60,7 @@ class Record:
 
 
 class LocalVolumes:
-    """directory: where new volumes go; None: the default. `on_change` is called from any thread when `names` has
-    changed."""
+    """New volumes are created in `directory`. `on_change` is called from any thread when `names` changes."""
 
     def __init__(
         self,
@@ -144,7 +142,7 @@ class LocalVolumes:
         with self._lock:
             path, record = self._only_copy(name), self.record(name)
             if path is not None and record is not None:
-                with suppress(OSError):  # for the next attempt, if this one is interrupted
+                with suppress(OSError):  # The next attempt needs the record if this one is interrupted.
                     self._save(path, record)
         if path is not None:
             tree.remove(path)
@@ -184,7 +182,7 @@ class LocalVolumes:
         )
 
     def _is_gone(self, name: str, record: Record | None) -> bool:
-        """Whether a volume that was not found is known not to be on an absent disk."""
+        """Whether a missing volume is really deleted, and not on an unmounted disk."""
         if record is None:
             return not self._is_disk_absent()
         return bool(record.disk) and any(_read(path.with_name(DISK_ID)) == record.disk for path in self._places(name))
@@ -212,7 +210,7 @@ class LocalVolumes:
             make_directory(self.default)
         else:
             self._mark_directory()
-        # Writable, whatever user the pod runs as, also after a power cut.
+        # Every user may write to it. The fsync keeps that mode across a power cut.
         with tree.directory(self.directory.resolve(), [name], 0o777) as created:
             os.fsync(created)
         sync_directory(self.directory)

@@ -22,7 +22,7 @@ async def serve(
     on_ready: Callable[[], None] | None,
     companions: Sequence[CompanionTask],
 ) -> None:
-    """Until SIGTERM, SIGINT or the end of a shutdown. Raises AgentError when the node cannot be brought up."""
+    """Run until SIGTERM, SIGINT or the end of a shutdown. Raises AgentError if the node cannot start."""
     stop, host_down = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(threads(16, "agent"))

@@ -1,4 +1,4 @@
-"""What the agent records while it works, under a kubelet's names. `server/node_metrics.py` shows it.
+"""The agent's own metrics, with kubelet's names. `server/node_metrics.py` serves them.
 
 Source: Kubernetes 1.34, pkg/kubelet/metrics/metrics.go and pkg/volume/util/metrics.go.
 """

@@ -16,11 +16,11 @@ SHARES = 4
 WATCHES_SHARE, WATCHES_MIN = 2000, 8
 """The API server allows a node 10,000 watches."""
 CONTAINERS_PER_POD, MOUNTS_PER_POD, POD_BYTES = 10, 100, 600 << 10
-"""A share is this for each pod of a full node. Linux allows 100,000 mounts."""
+"""A share is this amount times the node's capacity of pods. Linux allows 100,000 mounts."""
 
 
 class Pools:
-    """memory: the host's, in bytes. max_pods: the node's capacity."""
+    """The sizes depend on the host's memory in bytes, and on the node's capacity of pods."""
 
     def __init__(self, memory: int = 0, max_pods: int = 110) -> None:
         pods = max(max_pods, 110)

@@ -49,7 +49,7 @@ Descriptor = dict[str, Any]
 
 
 class Part(NamedTuple):
-    """A blob: bytes that were made here, or a part of the archive's file."""
+    """The location of a blob: in memory, or in a range of the archive's file."""
 
     size: int
     offset: int = 0
@@ -69,7 +69,7 @@ class Packed:
 
     @property
     def target(self) -> Descriptor:
-        """What its name refers to."""
+        """The index or manifest that the image's name refers to."""
         return self.documents[0]
 
     @property
@@ -274,14 +274,14 @@ def read(path: Path, *, decompress: bool = True) -> Archive:
 
 
 def _unpacked(file: IO[bytes], opened: Any) -> IO[bytes]:
-    """A temporary file with the contents of a compressed one: blobs are read at their places."""
+    """Decompress into a temporary file, because blobs are read at their offsets."""
     unpacked = tempfile.TemporaryFile()  # noqa: SIM115  (the Archive closes it)
     try:
         with file, opened(file) as stream:
             shutil.copyfileobj(stream, unpacked, 1 << 20)
     except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
         unpacked.close()
-        if isinstance(error, OSError) and error.errno:  # without one, it is how gzip and bz2 report bad data
+        if isinstance(error, OSError) and error.errno:  # gzip and bz2 report bad data without an errno.
             raise
         raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
     unpacked.seek(0)  # also writes what is buffered

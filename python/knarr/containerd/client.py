@@ -76,8 +76,8 @@ class Client:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[str]:
-        """Everything that is made inside is kept until the end of the block, even if nothing refers to it yet. What has
-        no reference by then is deleted."""
+        """Protect everything that is created in the block from garbage collection. Whatever has no reference at its end
+        is deleted."""
         expires = images.after(LEASE_SECONDS)
         made = await self.leases.create(id=f"knarr-{uuid.uuid4()}", labels={"containerd.io/gc.expire": expires})
         token, whole = self._lease.set(made.lease.id), False
@@ -87,7 +87,7 @@ class Client:
         finally:
             self._lease.reset(token)
             with suppress(NotFound, TimeoutError):  # the lease expires by itself
-                # After an error, there is something to delete, and it is gone when the caller hears of the error.
+                # After an error, collect the garbage before the caller gets the error.
                 async with asyncio.timeout(RELEASE_SECONDS):
                     await self.leases.delete(id=made.lease.id, sync=not whole)
 

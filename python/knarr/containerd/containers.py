@@ -69,7 +69,7 @@ class Pipes:
 
 
 class Process:
-    """A process in a container. stdout and stderr: to read from. A process whose output nobody reads has to wait."""
+    """A process in a container. It blocks if nobody reads its `stdout` and `stderr`."""
 
     def __init__(
         self,
@@ -96,7 +96,7 @@ class Process:
             return self._code
 
     async def output(self) -> tuple[int, bytes, bytes]:
-        """Wait for its end: (exit code, stdout, stderr)."""
+        """Wait until the process exits, and return its exit code, stdout and stderr."""
         stdout, stderr, code = await asyncio.gather(self.stdout.read(), self.stderr.read(), self.wait())
         return code, stdout, stderr
 

@@ -1,4 +1,4 @@
-"""What can go wrong. Everything is an `Error`."""
+"""The exceptions of this package. All derive from `Error`."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Error(Exception):
 
 
 class NotFound(Error):
-    """What the call is about does not exist."""
+    """The object does not exist."""
 
 
 class AlreadyExists(Error):

@@ -41,14 +41,13 @@ SNAPSHOT = "containerd.io/gc.ref.snapshot"
 
 @dataclass(frozen=True)
 class Image:
-    """name: with registry and tag. digest: of the manifest or index. id: the digest of its configuration. chain: the
-    snapshot of all its layers. config: user, command, variables and so on, as in OCI's image specification."""
+    """An image in containerd."""
 
-    name: str
-    digest: str
-    id: str
-    chain: str
-    config: Mapping[str, Any]
+    name: str  # with registry and tag
+    digest: str  # the digest of its manifest or index
+    id: str  # the digest of its configuration
+    chain: str  # the snapshot of all its layers
+    config: Mapping[str, Any]  # user, command, variables and so on, as in OCI's image specification
 
 
 def after(seconds: int) -> str:
@@ -208,7 +207,7 @@ async def content(client: Client, digest: str) -> bytes:
 
 
 async def _manifest(client: Client, target: descriptor_pb2.Descriptor) -> tuple[list[Descriptor], Any]:
-    """(the documents from the target down to the manifest for this machine, that manifest)"""
+    """Return the descriptors from the target down to this machine's manifest, and that manifest."""
     here = {"mediaType": target.media_type, "digest": target.digest, "size": target.size}
     document = json.loads(await content(client, target.digest))
     if target.media_type not in INDEXES:

@@ -53,7 +53,7 @@ def blob_header(digest: str, size: int) -> bytes:
 
 
 def padding(size: int) -> bytes:
-    """What follows a file of this size."""
+    """Return the padding that follows a file of this size in a tar."""
     return bytes(-size % tarfile.BLOCKSIZE)
 
 

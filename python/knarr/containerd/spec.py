@@ -30,7 +30,7 @@ CAPABILITIES = [
         "AUDIT_WRITE",
     )
 ]
-"""Those that container engines give by default."""
+"""Container engines grant these by default."""
 MASKED = ("acpi", "kcore", "keys", "latency_stats", "timer_list", "timer_stats", "sched_debug", "scsi")
 READONLY = ("bus", "fs", "irq", "sys", "sysrq-trigger")
 
@@ -58,7 +58,7 @@ def process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str,
 
 
 def specification(started: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
-    """The whole document. started: from `process`. binds: paths of this machine by their path in the container."""
+    """Return the whole document. `started` is the result of `process`, and `binds` maps container to host paths."""
     namespaces = ["pid", "ipc", "uts", "mount", *(() if host_network else ("network",))]
     if host_network:
         binds = {"/etc/hosts": "/etc/hosts", "/etc/resolv.conf": "/etc/resolv.conf", **binds}

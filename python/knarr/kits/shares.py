@@ -20,7 +20,7 @@ T = TypeVar("T")
 P = ParamSpec("P")
 
 TENANT: ContextVar[str] = ContextVar("tenant", default="")
-"""Whom the current task works for; "" is the process itself, which has a share on top of a pool's size."""
+"""The tenant of the current task. "" is the process itself, which has a share on top of a pool's size."""
 
 
 class _Queues(Generic[T]):
@@ -62,7 +62,7 @@ class FairSlots:
 
     @asynccontextmanager
     async def hold(self, tenant: str | None = None) -> AsyncIterator[None]:
-        """tenant: by default the current task's."""
+        """Hold a slot of this tenant, or by default of the current task's."""
         tenant = TENANT.get() if tenant is None else tenant
         granted = asyncio.get_running_loop().create_future()
         self._queues.put(tenant, granted)

@@ -109,10 +109,8 @@ class Backoff:
 
 @dataclass(frozen=True)
 class TaskFailure:
-    """critical: the process cannot do its main job without this task."""
-
     reason: str
-    critical: bool
+    critical: bool  # The process cannot do its main job without this task.
 
 
 class TaskHealth:
@@ -124,7 +122,7 @@ class TaskHealth:
         self._groups: dict[str, dict[object, TaskFailure]] = {}
 
     def set_member(self, name: str, member: object, failure: TaskFailure | None) -> None:
-        """For many of a kind under one name, which shows the failure of the first that is still failing."""
+        """Set the failure of one member of a group. The group shows that of its first failing member."""
         group = self._groups.setdefault(name, {})
         if failure is None:
             group.pop(member, None)

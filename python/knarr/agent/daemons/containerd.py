@@ -76,7 +76,7 @@ class Containerd:
     async def start(self) -> None:
         """Adopt the running one, or start one and wait until its CRI responds. Raises AgentError."""
         self._process = self.running()
-        if self._systemd_cgroup is None:  # once: the agent asks for the driver only when it starts
+        if self._systemd_cgroup is None:  # The agent asks for the driver only at its start, so it must not change.
             await asyncio.to_thread(self._prepare)
         if self._process is None:
             self._spawn()
@@ -325,7 +325,7 @@ def import_images(endpoint: str, archive: Path) -> None:
 
 
 async def load_images(endpoint: str, archive: Path, unpacker: str = "overlayfs") -> None:
-    """The same in an event loop. unpacker: the snapshotter. Raises AgentError."""
+    """Like `import_images`, for an event loop. `unpacker` is the snapshotter. Raises AgentError."""
     async with Client(endpoint, NAMESPACE, unpacker) as client:
         try:
             await client.load(archive)

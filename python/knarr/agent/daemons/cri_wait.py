@@ -17,10 +17,8 @@ STALL_SECONDS = 180.0
 
 
 async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
-    """Return once the runtime responds. Raises AgentError with the last error.
-
-    process: the runtime's, if known. The wait ends when it does, and is extended while it is busy.
-    """
+    """Wait until the runtime responds. Raises AgentError with the last error. If its process is known, the wait ends
+    when that exits, and is extended while it is busy."""
     runtime, began = CriRuntime(endpoint), time.monotonic()
     deadline = Deadline(STALL_SECONDS, processes=lambda: [process])
     try:

@@ -23,7 +23,7 @@ from .containerd import CAP_SYS_RESOURCE, has_capability, pause_archive
 START_SECONDS = 30.0
 """How long an Engine may take to open its socket."""
 BOOT_SECONDS = 300.0
-"""The same when the agent starts: at boot, it may be there long before the Engine."""
+"""The timeout when the agent starts, which at boot may be long before the Engine does."""
 LOOK_SECONDS = 0.2
 
 
@@ -42,7 +42,7 @@ def runtime_of(config: AgentConfig, registries: Registries | None = None) -> Doc
 
 
 def oom_score_least() -> int:
-    """The lowest score that may be given to a process here: without the capability, one's own."""
+    """Return the lowest allowed OOM score. Without CAP_SYS_RESOURCE, it is this process's own."""
     return -1000 if has_capability(CAP_SYS_RESOURCE) else int(Path("/proc/self/oom_score_adj").read_text())
 
 

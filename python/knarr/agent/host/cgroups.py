@@ -51,15 +51,14 @@ class Interface(NamedTuple):
 
 @dataclass(frozen=True)
 class Accounts:
-    """Counters of a container's cgroup that the runtime does not report. Memory in bytes, times in nanoseconds.
-    swap: None if the kernel does not count it."""
+    """Counters of a container's cgroup that the runtime does not report. Memory is in bytes."""
 
     memory: int = 0
     cache: int = 0
     periods: int = 0
     throttled_periods: int = 0
     throttled_ns: int = 0
-    swap: int | None = None
+    swap: int | None = None  # None if the kernel does not count it
     disks: tuple[disk_io.DiskIo, ...] = ()
 
 
@@ -89,17 +88,17 @@ def missing_controller(name: str) -> str:
 
 @dataclass(frozen=True)
 class Cgroups:
-    """The hierarchy below `root`; `unified`: version 2."""
+    """The cgroup hierarchy below `root`."""
 
     root: Path
-    unified: bool
+    unified: bool  # True for cgroup v2
 
     @staticmethod
     def detect(root: Path = ROOT) -> Cgroups:
         return Cgroups(root, (root / "cgroup.controllers").exists())
 
     def _folders(self, path: str) -> Iterator[tuple[str, Path]]:
-        """(controller, folder): one of them on v2; each hierarchy that is mounted on v1."""
+        """Yield the controller and directory of each v1 hierarchy, or the single directory on v2."""
         relative = path.lstrip("/")
         if self.unified:
             yield "", self.root / relative
@@ -270,7 +269,7 @@ def interfaces(text: str) -> list[Interface]:
 
 
 def _counts(path: Path) -> dict[str, int]:
-    """Lines of a name and a number."""
+    """Parse a file whose lines have a name and a number."""
     try:
         return {name: int(value) for name, value in (line.split() for line in path.read_text().splitlines())}
     except OSError:
@@ -306,8 +305,7 @@ def _kill(group: Path) -> None:
 
 
 def _remove(group: Path, kill: bool) -> None:
-    # A group stays busy for some milliseconds after its last process ended (62 ms in all), and a killed one ends when
-    # the machine comes to it (2 s in all).
+    # A group stays busy briefly after its last process exits. Wait up to 62 ms, or 2 s after a kill.
     for attempt in range(10 if kill else 5):
         if kill:
             _kill(group)

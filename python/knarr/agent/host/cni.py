@@ -74,7 +74,7 @@ def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESU
         if record.read_bytes() == boot:
             return
         for path in (ipam_dir / network).glob("*"):
-            # The plugin goes on after its last address, so new pods do not get those that the API still shows.
+            # Keep the plugin's last address, so that new pods do not get addresses that the API still shows.
             if not path.name.startswith(("last_reserved_ip", "lock")):
                 path.unlink()
         # libcni does not sync its records, and older versions cannot delete a network whose record is empty.

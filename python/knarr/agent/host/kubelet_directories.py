@@ -32,16 +32,16 @@ KUBELET = Path("/var/lib/kubelet")
 PLACES = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
 SOCKETS = ("device-plugins", "plugins", "plugins_registry")
 RECORD = Path("/run/knarr-host-paths")
-"""The data directory that they belong to. Like the mounts, it is gone after a reboot."""
+"""This file names the data directory that owns the host paths. A reboot removes it, like the mounts."""
 FOREIGN = Path("/run/knarr-host-paths.foreign")
-"""The places that were in use by others, one on each line. They may be mounts too, and must not be removed."""
+"""This file lists the paths that other programs were using. They must not be unmounted or removed."""
 SHARED = Path("/run/knarr-host-paths.shared")
 """Exists if KUBELET was mounted on itself."""
 NAME_BYTES_MAX = 255
 
 
 def wanted(config: AgentConfig) -> dict[Path, Path]:
-    """The bind mounts: mount point to folder."""
+    """Map each mount point to its source directory."""
     places = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
     if config.own_network:
         places[Path("/etc/cni/net.d")] = config.cni_dir / "net.d"
@@ -112,14 +112,14 @@ def remove(config: AgentConfig) -> None:
     if SHARED.exists() and mounts.is_mounted(KUBELET):
         mounts.unmount(str(KUBELET))
     SHARED.unlink(missing_ok=True)
-    # All possible mounts, whatever the configuration was.
+    # Try all mount points, because the configuration may have changed.
     for place in (place for place in PLACES if str(place) not in foreign):
         if str(place) in mounts.mount_points(place):
             mounts.unmount_below(place)
-        with contextlib.suppress(OSError):  # not there, or not empty: then it is in use by others
+        with contextlib.suppress(OSError):  # It is missing, or another program has files in it.
             place.rmdir()
     for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
-        if link.is_symlink() and not link.exists():  # ours are dead without the mount
+        if link.is_symlink() and not link.exists():  # Our links dangle once the mount is gone.
             link.unlink()
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS), KUBELET, Path("/etc/cni"), Path("/opt/cni")):
         with contextlib.suppress(OSError):
@@ -129,7 +129,7 @@ def remove(config: AgentConfig) -> None:
 
 
 def link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
-    """(name in /var/log/containers, what it leads to) of a container's log."""
+    """Return the name and the target of a container's link in /var/log/containers."""
     metadata = pod["metadata"]
     name, namespace = metadata["name"], metadata["namespace"]
     folder = PODS / f"{namespace}_{name}_{metadata['uid']}" / container.name

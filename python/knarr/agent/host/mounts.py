@@ -47,7 +47,7 @@ def unmount(target: str) -> None:
 
 
 def mount_id(path: Path) -> str:
-    """The mount that a path leads into, as mountinfo numbers them: its rows do not tell which mounts hide others."""
+    """Return the id of the mount that contains a path. mountinfo alone does not show which mounts hide others."""
     descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
         rows = Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines()

@@ -21,9 +21,8 @@ FREE_SECONDS = 60.0
 FOLDER = Path("/run/netns")
 _STUCK = re.compile(r"(/[^\s:]*/netns/[^\s:/]+): device or resource busy")
 
-# In a mount namespace of its own all that hides the file can be unmounted; nobody else loses it. A file that is no
-# mount point there can be removed, and the kernel takes the mounts upon it away everywhere. Source:
-# mount_namespaces(7), "Restrictions on mount namespaces".
+# The script unmounts whatever hides the file, in a private mount namespace. It can then remove the file, and the kernel
+# detaches its mounts everywhere. Source: mount_namespaces(7), "Restrictions on mount namespaces".
 _FREE = """
 while umount -l "$(dirname "$1")"; do :; done 2>/dev/null
 while umount -l "$1"; do :; done 2>/dev/null
@@ -44,7 +43,7 @@ def share(folder: Path = FOLDER) -> None:
 
 
 def stuck(message: str) -> str:
-    """The file that a runtime's error says it could not remove because it is hidden; "" for another error."""
+    """Return the hidden namespace file that a runtime's error names, or "" for other errors."""
     found = _STUCK.search(message)
     return found[1] if found else ""
 

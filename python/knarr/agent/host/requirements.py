@@ -1,4 +1,4 @@
-"""What a node with real containers cannot run without. Each function raises AgentError if its part is missing."""
+"""Checks the prerequisites for real containers. Each function raises AgentError if one is missing."""
 
 from __future__ import annotations
 

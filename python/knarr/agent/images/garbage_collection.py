@@ -25,7 +25,7 @@ class Record(NamedTuple):
 def recorded(
     before: Mapping[str, Record], images: Iterable[Image], in_use: Collection[str], now: float
 ) -> dict[str, Record]:
-    """The updated records. in_use: ids of images."""
+    """Return the updated records. `in_use` has image ids."""
     found = {}
     for image in images:
         detected, used = before.get(image.id, Record(now, 0.0))

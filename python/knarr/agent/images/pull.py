@@ -26,7 +26,7 @@ SHOW_ERROR_SECONDS = 3.0
 """How long ErrImagePull is shown before it becomes ImagePullBackOff."""
 
 Tell = Callable[[str, str, str], None]
-"""(Normal or Warning, reason, message)"""
+"""Records an Event, given its type, reason and message."""
 
 
 class ImageError(Exception):
@@ -62,7 +62,7 @@ def default_policy(image: str) -> str:
 
 
 PullKey = tuple[str, str, tuple[tuple[str, str], ...]]
-"""(namespace, image, (user, password) of each login, in the order in which they are tried)"""
+"""The namespace, the image, and the user and password of each login."""
 
 
 @dataclass
@@ -100,7 +100,7 @@ class Images:
         secrets: Sequence[Mapping[str, Any] | None],
         tell: Tell,
     ) -> tuple[str, Image | None]:
-        """(the reference for creating the container, the image). Raises ImageError."""
+        """Pull the image if necessary, and return its reference and its details. Raises ImageError."""
         asked = container.get("image", "")
         try:
             reference = default_tag(asked)

@@ -16,7 +16,7 @@ from knarr.containerd import full_name
 
 DOCKER_HUB, DOCKER_HUB_INDEX = "docker.io", "index.docker.io"
 
-# For all pull secrets of a pod together. Reading them takes the agent's time, and each matching login is one more pull.
+# These limits apply to all pull secrets of a pod together. Each matching login costs one more pull.
 BYTES_MAX, ENTRIES_MAX, MATCHES_MAX = 2 << 20, 2000, 64
 LABEL_LENGTH_MAX = 63
 
@@ -49,7 +49,7 @@ def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list
 
 
 def _repository_of(image: str) -> str:
-    """With its registry, and without tag or digest."""
+    """Return the image's name with its registry, and without tag or digest."""
     return full_name(image.partition("@")[0]).rpartition(":")[0]
 
 

@@ -45,12 +45,12 @@ FIELDS = {"ca": str, "username": str, "password": str, "mirrors": list}
 
 @dataclass(frozen=True)
 class Registry:
-    """What the file says about a registry. ca: a path, or "". mirrors: URLs."""
+    """A registry's entry in the file."""
 
-    ca: str = ""
+    ca: str = ""  # a path
     username: str = ""
     password: str = ""
-    mirrors: tuple[str, ...] = ()
+    mirrors: tuple[str, ...] = ()  # URLs
 
     @property
     def login(self) -> dict[str, str] | None:
@@ -153,8 +153,11 @@ def _repository_prefix(mirror: str) -> str:
 
 
 class Registries:
-    """The file of a node, as it is now. hosts_dir: where containerd reads its files, or None. docker: whether Docker
-    pulls the images."""
+    """The current contents of a node's registries.yaml.
+
+    hosts_dir: where containerd reads its files, or None.
+    docker: whether Docker pulls the images.
+    """
 
     def __init__(self, path: Path, hosts_dir: Path | None = None, docker: bool = False) -> None:
         self._path, self._hosts_dir, self._docker = path, hosts_dir, docker
@@ -163,7 +166,7 @@ class Registries:
 
     @staticmethod
     def of(config: AgentConfig) -> Registries:
-        """Those of a node. A CRI runtime that is not knarr's has its own configuration."""
+        """Return the registries of a node. An external CRI runtime has its own configuration."""
         own = config.runtime == "cri" and not config.cri_endpoint
         hosts_dir = config.data_dir / "agent" / "containerd" / "certs.d" if own else None
         return Registries(config.data_dir / FILE, hosts_dir, config.runtime == "docker")
@@ -188,7 +191,7 @@ class Registries:
                     shutil.copyfile(registry.ca, DOCKER_CERTIFICATES / name / DOCKER_FILE)
 
     def refresh(self) -> None:
-        """The same before a pull: a mistake in the file leaves everything as it was."""
+        """Like `load`, but an invalid file keeps the previous settings."""
         try:
             self.load()
         except (AgentError, OSError) as error:
@@ -198,7 +201,7 @@ class Registries:
         return self._known.get(registry, Registry()).login
 
     def mirrors(self, registry: str) -> list[tuple[str, dict[str, str] | None]]:
-        """(where the images are, without a scheme; the login there) of each mirror."""
+        """Return each mirror's address without a scheme, and its login."""
         urls = [urlsplit(mirror) for mirror in self._known.get(registry, Registry()).mirrors]
         return [(f"{url.netloc}{_repository_prefix(url.geturl())}", self.login(url.netloc)) for url in urls]
 

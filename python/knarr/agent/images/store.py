@@ -80,7 +80,7 @@ class ContainerdStore:
             return {image.name: image.digest for image in images}
 
     async def _cri_snapshotter(self) -> str:
-        """The CRI names it only as part of its directory. For one that is elsewhere, the CRI unpacks images again."""
+        """Read the snapshotter from the name of the CRI's image directory. If that fails, the CRI unpacks again."""
         filesystem = await self._runtime.image_filesystem()
         found = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
         return found[1] if found else "overlayfs"
@@ -165,7 +165,6 @@ class DockerStore:
 
 
 def store_of(config: AgentConfig) -> ImageStore:
-    """Where a node's images are."""
     if config.runtime == "docker":
         return DockerStore(Engine(config.docker_endpoint))
     return ContainerdStore(config.cri_endpoint or Containerd(config).endpoint)
@@ -201,7 +200,7 @@ async def _calling(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[Non
 
 @contextlib.contextmanager
 def _refusing(who: str) -> Iterator[None]:
-    """Converts the errors of both programs."""
+    """Convert the errors of containerd and Docker to AgentError."""
     try:
         yield
     except ArchiveError as error:

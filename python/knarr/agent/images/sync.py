@@ -53,13 +53,12 @@ compressed, while Docker exports layers uncompressed."""
 
 
 class Entry(NamedTuple):
-    """An image in the list. digest: of its manifest or index. size: bytes of the archive. nodes: the nodes that should
-    have it, () for all."""
+    """An image in the list."""
 
     name: str
-    digest: str
-    size: int = 0
-    nodes: tuple[str, ...] = ()
+    digest: str  # the digest of its manifest or index
+    size: int = 0  # the bytes of its archive
+    nodes: tuple[str, ...] = ()  # Empty means all nodes.
 
     @property
     def key(self) -> str:
@@ -67,7 +66,7 @@ class Entry(NamedTuple):
 
     @property
     def reference(self) -> str:
-        """With its digest, as in a Node's status."""
+        """The name with its digest, as in a Node's status."""
         return f"{self.name.rpartition(':')[0]}@{self.digest}"
 
     def text(self) -> str:
@@ -90,11 +89,11 @@ def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
 
 
 class Known(dict[str, tuple[str, str]]):
-    """The images of the list that this node has: by name, the digest in the list and the image's id."""
+    """Maps the name of each listed image on this node to its digest in the list and its id."""
 
     @staticmethod
     def read(path: Path) -> Known:
-        """From a file, which earlier versions wrote with names only."""
+        """Read the file. Earlier versions wrote only names."""
         found = read_state(path) or {}
         return Known(
             {name: ("", "") for name in found}
@@ -131,8 +130,11 @@ Fetch = Callable[[str, str], AsyncIterator[bytes]]
 
 
 class LoadedImages:
-    """Synchronizes one node's images. peers(): URLs of other nodes' servers. tell(references): called with the names of
-    all local images when these change."""
+    """Synchronizes one node's images.
+
+    peers: returns the URLs of other nodes' servers.
+    report: called with the names of all local images when these change.
+    """
 
     def __init__(
         self,

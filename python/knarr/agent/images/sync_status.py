@@ -26,11 +26,11 @@ ERROR_CHARACTERS_MAX = 500
 
 
 class Transfer(NamedTuple):
-    """step, seconds: what the current attempt is doing, and its age. error: why the last attempt failed."""
+    """The progress of one image."""
 
-    step: str = ""
-    seconds: int = 0
-    error: str = ""
+    step: str = ""  # what the current attempt is doing
+    seconds: int = 0  # the age of the current attempt
+    error: str = ""  # why the last attempt failed
 
 
 def transfers_of(node: Mapping[str, Any]) -> dict[str, Transfer]:
@@ -71,7 +71,7 @@ class TransferReporter:
 
     async def run(self) -> None:
         """Keep the annotation current until cancelled."""
-        published: str | None = ""  # unknown: an earlier agent may have left one
+        published: str | None = ""  # An earlier agent may have left an annotation.
         while True:
             await asyncio.sleep(REPORT_SECONDS)
             if (text := self._text()) == published:

@@ -23,7 +23,7 @@ def copy_error(name: str, address: str) -> AgentError:
 
 
 def foreign_address(node: Mapping[str, Any], own: str) -> str:
-    """The address in a Node, unless it has none or this host's."""
+    """Return the Node's address if it belongs to another host, else ""."""
     listed = (node.get("status") or {}).get("addresses") or ()
     addresses = [each["address"] for each in listed if each.get("type") == "InternalIP"]
     return "" if own in addresses else next(iter(addresses), "")

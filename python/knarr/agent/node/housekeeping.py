@@ -39,12 +39,12 @@ log = logging.getLogger(__name__)
 
 LOOK_SECONDS = 10.0
 SCAN_WAIT_SECONDS = 2.0
-"""A pod decides how many files it has. Scans that take longer go on beside the next rounds."""
+"""How long a round waits for scans of files. Slower scans continue in the background."""
 COLLECT_SECONDS = 300.0
 
 
 def filesystem(folder: str | Path) -> tuple[Seen, Seen]:
-    """(bytes, inodes) of the disk that holds a folder. Reserved blocks are not part of the capacity."""
+    """Measure the bytes and the inodes of a directory's file system. Reserved blocks do not count as capacity."""
     disk = os.statvfs(folder)
     capacity = disk.f_blocks - disk.f_bfree + disk.f_bavail
     return Seen(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize), Seen(disk.f_favail, disk.f_files)
@@ -132,7 +132,7 @@ class Housekeeper:
         if self._cgroups is not None:  # The pods can reach the limits of their cgroup while the machine has room.
             facts, limits = self._facts(), unreserved(machine, self._config)
             root = root_path(facts.instance, facts.cgroup_driver)
-            if limits["pid"] > machine.pids_max // 2:  # With fewer, a percentage of the machine's is met too early.
+            if limits["pid"] > machine.pids_max // 2:  # A smaller pool might always be below the threshold.
                 pids = min(pids, max(limits["pid"] - self._cgroups.processes(root), 0))
             if limits["memory"] < machine.memory:
                 memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
@@ -169,7 +169,7 @@ class Housekeeper:
             self._recorder.node("Warning", "NoPodToEvict", text)
 
     def _usage(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> Usage:
-        """Of memory and process ids."""
+        """Measure a pod's memory and process ids."""
         memory = {c.name: stats[c.id].working_set for c in worker.containers.values() if c.id in stats}
         processes = self._cgroups.processes(cgroup(worker.pod, self._facts())) if self._cgroups is not None else 0
         return Usage(worker.pod, memory, processes=processes)

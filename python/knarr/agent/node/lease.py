@@ -37,7 +37,7 @@ FAILURES_MAX = 10
 
 
 class Heartbeat:
-    """node_uid(): that of the Node, or "" while there is none. It is called in the heartbeat's thread."""
+    """`node_uid` returns "" while there is no Node. It is called in the heartbeat's thread."""
 
     def __init__(self, config: AgentConfig, node_uid: Callable[[], str]) -> None:
         self._config, self._node_uid = config, node_uid
@@ -48,7 +48,7 @@ class Heartbeat:
 
     @asynccontextmanager
     async def exclusively(self) -> AsyncIterator[None]:
-        """No other renewal is in progress or begins."""
+        """Block all other renewals."""
         while True:  # blocking would stop the caller's event loop
             if self._renewing.acquire(blocking=False):
                 break
@@ -97,7 +97,7 @@ class Heartbeat:
                 await asyncio.sleep(pause)
 
     async def _round(self, client: HttpClient) -> float:
-        """Returns the seconds until the next one."""
+        """Renew the Lease, and return the seconds until the next renewal."""
         if (stalled := time.monotonic() - self._progress_at) > STALL_SECONDS:
             log.error("the agent makes no progress, so its lease is not renewed: seconds=%d", stalled)
             return RETRY_SECONDS
@@ -126,6 +126,6 @@ class Heartbeat:
         metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
         if HOLDER_ADDRESS in (annotations := metadata.get("annotations") or {}):  # this host may have moved since
             metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
-        metadata.pop("managedFields", None)  # the server's; without it each renewal says the same but for two fields
+        metadata.pop("managedFields", None)  # The server maintains it.
         body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
         self._lease = await client.update(LEASES, name, body, LEASE_NAMESPACE)

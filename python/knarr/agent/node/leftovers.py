@@ -55,7 +55,7 @@ def remove(config: AgentConfig) -> None:
         try:
             Path(folder).rmdir()
         except OSError:
-            continue  # in use by others, or missing
+            continue  # It is missing or in use.
 
 
 def remove_bridge(name: str) -> bool:

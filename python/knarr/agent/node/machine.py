@@ -27,7 +27,7 @@ HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
 
 @dataclass(frozen=True)
 class Machine:
-    """Measurements of the machine: bytes and counts. memory_rss: anonymous memory."""
+    """Measurements of the machine, in bytes and counts."""
 
     cpus: int
     memory: int
@@ -36,11 +36,11 @@ class Machine:
     disk_available: int
     pids: int
     pids_max: int
-    memory_rss: int = 0
+    memory_rss: int = 0  # anonymous memory
 
 
 def measure(folder: Path) -> Machine:
-    """folder: on the disk that holds the pods."""
+    """Measure the machine, and the disk that contains `folder`."""
     meminfo = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
     disk = os.statvfs(folder)
     return Machine(

@@ -17,7 +17,7 @@ from ..pods.worker import PodWorker
 
 
 class Networking:
-    """client: that of the service proxy's user. workers: the agent's, by pod uid."""
+    """`client` must have the credentials of the service proxy."""
 
     def __init__(
         self,

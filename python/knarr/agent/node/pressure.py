@@ -84,12 +84,12 @@ def refusal(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | Non
 
 @dataclass(frozen=True)
 class Usage:
-    """Usage of a running pod: memory and disk by container, disk of its volumes (all in bytes), number of processes."""
+    """The usage of a running pod."""
 
     pod: Mapping[str, Any]
-    memory: Mapping[str, int] = field(default_factory=dict)
-    disk: Mapping[str, int] = field(default_factory=dict)
-    volumes: int = 0
+    memory: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
+    disk: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
+    volumes: int = 0  # bytes on disk
     processes: int = 0
 
     @property

@@ -26,7 +26,7 @@ Settings = tuple[Limits, int | None]
 
 
 class QosGroups:
-    """unreserved(): what all pods together may use (machine.unreserved). pods(): those that have not ended."""
+    """`unreserved` returns the resources for all pods together, and `pods` the pods that have not ended."""
 
     def __init__(
         self,

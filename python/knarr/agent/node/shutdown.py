@@ -17,9 +17,9 @@ from .pressure import is_critical
 log = logging.getLogger(__name__)
 
 GRACE_SECONDS_MAX, CRITICAL_GRACE_SECONDS_MAX = 420, 90
-"""For the two rounds. With their margins they fit into the ten minutes that the supervisor waits."""
+"""With their margins, both rounds fit into the ten minutes that the supervisor waits."""
 MARGIN_SECONDS = 20
-"""For the runtime to kill what is left and to release the pods' addresses."""
+"""The runtime gets this long to kill the remaining containers and release their addresses."""
 REPORT_SECONDS = 5.0
 
 
@@ -32,7 +32,7 @@ async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
 
 
 async def stop_containers(runtime: Runtime, instance: str) -> None:
-    """For an agent that has not yet read its pods: the containers know their grace periods, but not their hooks."""
+    """Stop containers without their hooks, for an agent that has not yet read its pods."""
     try:
         containers = await runtime.containers({AGENT: instance})
     except RuntimeCallError as error:

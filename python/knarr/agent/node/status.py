@@ -1,5 +1,4 @@
-"""The Node object: registration and status. `describe` and `conditions` are pure; `NodeStatus` sends the
-updates.
+"""Registers the Node and updates its status.
 
 Source: Kubernetes 1.34, pkg/kubelet/kubelet_node_status.go, pkg/kubelet/nodestatus/setters.go.
 """
@@ -93,8 +92,7 @@ def labels(config: AgentConfig) -> dict[str, str]:
 
 
 def conditions(pressures: Collection[str], not_ready: str) -> list[dict[str, str]]:
-    """The four, without times. pressures: those of them that the node is under. not_ready: why pods cannot run here, or
-    ""."""
+    """Return kubelet's four conditions, without times. `not_ready` is why pods cannot run here, or ""."""
     pressure, disk, pids = (name in pressures for name in (MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE))
 
     def one(kind: str, status: bool, reason: str, message: str) -> dict[str, str]:
@@ -219,7 +217,7 @@ class NodeStatus:
         return allocatable(self.machine, self._config)
 
     def seen(self, node: dict[str, Any]) -> None:
-        """The object in the API, as of now or a moment ago."""
+        """Keep this revision of the Node, unless a newer one is known."""
         if revision(node) >= revision(self.node):
             self.node = node
             self._deleted = False
@@ -317,7 +315,7 @@ class NodeStatus:
             log.warning("could not update the node status: error=%s", error)
 
     def _rank(self, image: Image) -> tuple[bool, int]:
-        """The largest first, but before those the ones that somebody waits for."""
+        """Sort loaded images first, and then by descending size."""
         return self._loaded.keys().isdisjoint(image.tags), -image.size
 
     def _names(self, image: Image) -> list[str]:
@@ -325,7 +323,6 @@ class NodeStatus:
         return list(dict.fromkeys([*image.digests, *loaded, *image.tags]))
 
     def look(self) -> None:
-        """There is something to tell now."""
         self._look.set()
 
     @property
@@ -334,7 +331,7 @@ class NodeStatus:
         return self._loaded.keys()
 
     async def tell_loaded(self, references: Mapping[str, str]) -> None:
-        """The images that the cluster loaded onto this node: their names by digest, by tag."""
+        """Report the images that the cluster loaded onto this node. `references` maps tags to names with digests."""
         if references != self._loaded:
             self._loaded = references
             try:
@@ -352,7 +349,7 @@ class NodeStatus:
             except ApiError as error:
                 log.warning("could not register the node: error=%s", error)
                 if self._had and isinstance(error, Invalid):
-                    self._had = ()  # it is another's by now
+                    self._had = ()  # Another node has the range by now.
                     continue
                 await asyncio.sleep(1.0)
 
@@ -449,7 +446,7 @@ class NodeStatus:
             patch.pop("conditions", None)
         told = {ANNOTATION: self._used_ports()}
         more = {} if told.items() <= self._annotations.items() else {"metadata": {"annotations": told}}
-        # The server prints quantities in its own form; what only differs in form is not told again and again.
+        # The server normalizes quantities, so a difference in notation is not a change.
         if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._same_amounts(old, patch):
             return
         if patch or more:
@@ -459,7 +456,7 @@ class NodeStatus:
 
     @property
     def _annotations(self) -> dict[str, str]:
-        """The Node's; one that says nothing is as good as none."""
+        """The Node's annotations. A missing list of ports counts as an empty one."""
         return {ANNOTATION: "", **(self.node["metadata"].get("annotations") or {})}
 
     @staticmethod
@@ -496,7 +493,6 @@ class NodeStatus:
 
 
 def _told(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
-    """Whether everything wanted is present. Conditions from others may exist as well."""
     by_type = {c["type"]: c for c in there}
     return all(by_type.get(c["type"]) == c for c in wanted)
 

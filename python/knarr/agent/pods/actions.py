@@ -37,33 +37,27 @@ log = logging.getLogger(__name__)
 
 @dataclass
 class History:
-    """What is remembered about a container between its starts. restarting: it was killed in order to restart it."""
+    """The state of a container that lasts across its restarts."""
 
     failure: Failure | None = None
     backoff: CrashBackoff | None = None
     told_backoff: bool = False
-    restarting: bool = False
+    restarting: bool = False  # It was killed in order to restart it.
 
 
 @dataclass
 class Run:
-    """The running operations for one start of a container. grace: the grace period of the current kill, in seconds.
-    post_start: its hook is still running. message: its termination message, once that has been read. turn: what a held
-    kill waits for.
-    """
+    """The operations in progress for one run of a container."""
 
     probes: ContainerProbes | None = None
-    grace: int | None = None
-    post_start: bool = False
-    message: str | None = None
-    turn: asyncio.Event | None = None
+    grace: int | None = None  # the grace period of the current kill, in seconds
+    post_start: bool = False  # Its postStart hook is still running.
+    message: str | None = None  # its termination message, once that has been read
+    turn: asyncio.Event | None = None  # A sidecar's kill waits for this event.
 
 
 class PodActions:
-    """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends.
-
-    histories: by container name. runs: by container id.
-    """
+    """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends."""
 
     def __init__(
         self, shared: Shared, pod: dict[str, Any], sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
@@ -106,7 +100,7 @@ class PodActions:
 
         async def volume(claim: str) -> Mapping[str, Any]:
             found = await volume_of(shared.client, self.pod, claim)
-            if not context.has_started():  # a pod keeps the volumes that it has, whatever becomes of the labels
+            if not context.has_started():  # A started pod keeps its volumes even if the node's labels change.
                 await check_node_affinity(shared.client, found, shared.facts().name)
             return found
 
@@ -166,7 +160,7 @@ class PodActions:
         await self._shared.objects.synced(self.uid)
 
     def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
-        """All sandboxes and containers of this pod in the runtime, with all fields."""
+        """Replace the pod's sandboxes and containers by the runtime's complete records."""
         # Lists do not have the addresses, which containers that outlive their sandbox still use.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
         self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
@@ -177,7 +171,8 @@ class PodActions:
         self._latch.set()
 
     def connected_sandboxes(self) -> list[Sandbox]:
-        """Those that can send packets. A container keeps its network when the sandbox's own process has died."""
+        """Return the sandboxes that can send packets. Containers keep the network after their sandbox's process
+        dies."""
         used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
         return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
 
@@ -447,7 +442,7 @@ class PodActions:
             grace = steps.grace_seconds(self.pod)
             self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
         else:
-            # Only if it ended by itself: containers that were killed, or that end with the pod, do not count.
+            # After a failed or cancelled hook, the container must never count as running.
             self._runs[container.id].post_start = False
 
     def _restart(self, container: Container, message: str) -> None:
@@ -473,7 +468,7 @@ class PodActions:
         self._spawn(key, self._kill_container(action, first=under_way is None))
 
     def _release_kills(self, actions: Sequence[steps.Action]) -> None:
-        """Let the kills go on that these actions no longer hold."""
+        """Resume the kills that these actions no longer delay."""
         held = {action.id for action in actions if isinstance(action, steps.KillContainer) and action.held}
         for container_id, run in self._runs.items():
             if run.turn is not None and container_id not in held:
@@ -528,7 +523,7 @@ class PodActions:
         self._cleaned = True
 
     def _release_shares(self) -> None:
-        """A pod that has ended may stay in the API for good."""
+        """Release them now, because a finished pod may never be deleted."""
         self._shared.objects.forget(self.uid)
         self._shared.tokens.forget(self.uid)
         self._shared.images.forget(self.uid)

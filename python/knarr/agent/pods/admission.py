@@ -35,10 +35,9 @@ SAFE_SYSCTLS = (
 
 @dataclass(frozen=True)
 class Demands:
-    """The resources that a pod uses on its node. requests: in the order of RESOURCES, cpu in thousandths, the others in
-    bytes."""
+    """The resources that a pod uses on its node."""
 
-    requests: tuple[int, ...]
+    requests: tuple[int, ...]  # millicores and bytes, in the order of RESOURCES
     ports: frozenset[tuple[str, str, int]]
 
 
@@ -52,7 +51,7 @@ class Request:
     pod: Mapping[str, Any]
     node: Mapping[str, Any]
     own: Demands
-    others: Sequence[Demands]  # of the admitted pods that have not ended
+    others: Sequence[Demands]  # the admitted pods that have not ended
 
 
 Handler = Callable[[Request], Rejection | None]
@@ -126,6 +125,6 @@ def _insufficient(name: str, wanted: int, used: int, capacity: int) -> Rejection
 
 
 def _collide(ports: Iterable[tuple[str, str, int]], taken: set[tuple[str, str, int]]) -> bool:
-    """Each is (address, protocol, port); the address "" stands for all."""
+    """A port is an address, a protocol and a number. The address "" stands for all."""
     anywhere = {port[1:] for port in taken}
     return any(port in taken or ("", *port[1:]) in taken or (not port[0] and port[1:] in anywhere) for port in ports)

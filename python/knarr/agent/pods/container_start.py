@@ -40,8 +40,8 @@ HOSTS = "/etc/hosts"
 
 
 class StartFailed(Exception):
-    """The container could not be started. container_id: its id, or "" if it was not created. retry_at: wall seconds, or
-    0 for the default."""
+    """The container could not be started. `container_id` is "" if it was not created. `retry_at` is a Unix time, or 0
+    for the default."""
 
     def __init__(self, reason: str, message: str, retry_at: float = 0.0, container_id: str = "") -> None:
         message = message[:MESSAGE_BYTES_MAX]  # it may quote the pod's data, and goes into its status
@@ -50,7 +50,7 @@ class StartFailed(Exception):
 
 
 class ContainerStarter:
-    """Of one pod."""
+    """Starts the containers of one pod."""
 
     def __init__(self, runtime: Runtime, images: Images, volumes: PodVolumes, pools: Pools) -> None:
         self._pools = pools

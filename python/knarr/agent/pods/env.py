@@ -25,7 +25,7 @@ _ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
 """More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
 VARIABLES_MAX = 100_000
-"""From Services, and from envFrom. A short one takes ten times its length in memory."""
+"""The limit for Services and for envFrom, each. A short variable takes ten times its length in memory."""
 
 
 class ConfigError(RuntimeCallError):
@@ -34,22 +34,18 @@ class ConfigError(RuntimeCallError):
 
 @dataclass(frozen=True)
 class Sources:
-    """The sources of values.
-
-    config_maps, secrets: name -> object, in the pod's namespace; None if it does not exist. services: those of the
-    pod's namespace, and default/kubernetes. allocatable: the node's, for limits that are not set.
-    """
+    """The objects that variables and volumes get their values from. A missing ConfigMap or Secret is None."""
 
     config_maps: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
     secrets: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
     services: tuple[Mapping[str, Any], ...] = ()
-    allocatable: Mapping[str, str] = field(default_factory=dict)
+    allocatable: Mapping[str, str] = field(default_factory=dict)  # It stands in for limits that are not set.
     pod_ips: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
 
 
 def references(text: str) -> Iterator[re.Match[str]]:
-    """Each $$ and $(NAME); group 1 is the name."""
+    """Find each $$ and $(NAME). Group 1 is the name."""
     # Searching for the end of each unclosed $( would take quadratic time.
     closed = text.rfind(")") + 1
     return chain(_REFERENCE.finditer(text, 0, closed), _ESCAPE.finditer(text, closed))

@@ -19,7 +19,7 @@ REASON = "NodeShutdown"
 
 
 def read(pod_dir: Path) -> set[str]:
-    """Container ids."""
+    """Return the ids of the interrupted containers."""
     try:
         return set((pod_dir / FILE).read_text().split())
     except FileNotFoundError:
@@ -31,7 +31,7 @@ def write(pod_dir: Path, container_ids: Iterable[str]) -> None:
 
 
 def as_failed(container: Container) -> Container:
-    """An interrupted container as it is reported: once it has ended, it has failed."""
+    """Report an interrupted container as failed once it has exited."""
     if container.state is not ContainerState.EXITED:
         return container
     return replace(container, exit_code=container.exit_code or 128 + signal.SIGTERM, reason=REASON)

@@ -28,14 +28,14 @@ UNCONFINED_TYPES = ("spc_t", "unconfined_t")
 
 @dataclass(frozen=True)
 class Support:
-    """What the node can enforce. masked_paths: those that only some hosts have."""
+    """The isolation features that the node can enforce."""
 
     apparmor: bool = False
     host_selinux: bool = False
     runtime_selinux: bool = False
     recursive_readonly: bool = False
     strict_groups: bool = False
-    masked_paths: tuple[str, ...] = ()
+    masked_paths: tuple[str, ...] = ()  # paths that exist only on some hosts
 
 
 async def probe(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> Support:

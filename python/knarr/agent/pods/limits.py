@@ -12,7 +12,7 @@ from .podspec import every_container, referenced
 REASON = "NodeLimitExceeded"
 CONTAINERS_MAX = 250
 INIT_CONTAINERS_MAX = 100
-"""They run in turn, and the whole status is computed after each."""
+"""Init containers run one after another, and the whole status is computed after each."""
 VOLUMES_MAX = 1000
 MOUNTS_MAX = 10_000
 REFERENCES_MAX = 1000
@@ -27,7 +27,7 @@ def memory_bytes(pod: Mapping[str, Any]) -> int:
 
 
 class PodSize:
-    """excess: which limit of one pod it is beyond, or ""."""
+    """Counts a pod's parts. `excess` describes the limit that the pod exceeds, or is ""."""
 
     def __init__(self, pod: Mapping[str, Any]) -> None:
         self._holder = pod["metadata"]["namespace"], pod["metadata"]["uid"]
@@ -63,7 +63,8 @@ class PodSize:
         return ""
 
     def adopt(self, pools: Pools) -> None:
-        """Count a pod that is already running, whether or not it fits. One with an excess costs only itself."""
+        """Count a started pod, whether or not it fits. An oversized one is left out, or it would block its
+        namespace."""
         if not self.excess:
             pools.containers.set(*self._holder, self._containers)
             pools.mounts.set(*self._holder, self._host_mounts)

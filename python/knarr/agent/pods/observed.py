@@ -14,15 +14,11 @@ from ..runtime import Container, ContainerState, Sandbox
 
 @dataclass(frozen=True)
 class ProbeState:
-    """The probe results of one running container. A probe that is not declared counts as successful, except as noted.
-
-    started: the startup probe succeeded (or there is none). ready: readiness, False before its first success. failed:
-    "", or the probe ("liveness" or "startup") that requires the container to be killed.
-    """
+    """The probe results of one running container. A probe that is not declared counts as successful."""
 
     started: bool = True
     ready: bool = True
-    failed: str = ""
+    failed: str = ""  # "liveness" or "startup" if that probe requires a kill
 
 
 @dataclass(frozen=True)
@@ -36,56 +32,40 @@ class Failure:
 
 @dataclass(frozen=True)
 class CrashBackoff:
-    """The delay in seconds, and its start (wall seconds)."""
-
-    delay: float
-    updated: float
+    delay: float  # seconds
+    updated: float  # the Unix time at which the delay began
 
 
 @dataclass(frozen=True)
 class Rejection:
-    """Why the pod ends before its containers do: phase Failed with this reason and message.
-
-    grace: seconds for its containers to stop, None for the pod's own. disruption: set the condition DisruptionTarget.
-    """
+    """The reason and message with which the node fails a pod."""
 
     reason: str
     message: str
-    grace: int | None = None
-    disruption: bool = False
+    grace: int | None = None  # seconds for its containers to stop; None for the pod's own grace period
+    disruption: bool = False  # whether to set the condition DisruptionTarget
 
 
 @dataclass(frozen=True)
 class Observed:
-    """sandboxes and containers[name]: newest first; `containers` have all fields.
-
-    probes: by container id. failures: by container name, only while it is not running. sandbox_retry_at: when the next
-    sandbox may be created, or 0. volumes_ready: all are mounted; volumes_failed: at least one failed. cleaned: only
-    records and logs are left of the pod. gone: the object is no longer in the API. restarting: names of containers that
-    were killed in order to restart them, whatever the restart policy says about their exit code. hooks: ids of
-    containers whose postStart hook is running. resources: what containers run with, by id. resize: conditions of a
-    resize that is not finished. dead: ids of sandboxes that are not ready but may still hold an address and host
-    ports, because this agent has not stopped them. shutdown_grace: the longest grace period, if the host shuts down.
-    """
-
-    sandboxes: tuple[Sandbox, ...] = ()
-    containers: Mapping[str, tuple[Container, ...]] = field(default_factory=dict)
-    probes: Mapping[str, ProbeState] = field(default_factory=dict)
-    failures: Mapping[str, Failure] = field(default_factory=dict)
+    sandboxes: tuple[Sandbox, ...] = ()  # newest first
+    containers: Mapping[str, tuple[Container, ...]] = field(default_factory=dict)  # by name, newest first
+    probes: Mapping[str, ProbeState] = field(default_factory=dict)  # by container id
+    failures: Mapping[str, Failure] = field(default_factory=dict)  # by the name of a container that is not running
     backoffs: Mapping[str, CrashBackoff] = field(default_factory=dict)
     rejection: Rejection | None = None
     sandbox_retry_at: float = 0.0
-    volumes_ready: bool = True
+    volumes_ready: bool = True  # All volumes are mounted.
     volumes_failed: bool = False
-    beyond_limit: bool = False
-    cleaned: bool = False
-    gone: bool = False
-    restarting: frozenset[str] = frozenset()
-    hooks: frozenset[str] = frozenset()
-    resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)
-    resize: tuple[Mapping[str, str], ...] = ()
-    dead: frozenset[str] = frozenset()
-    shutdown_grace: int | None = None
+    beyond_limit: bool = False  # No ephemeral container may start.
+    cleaned: bool = False  # Only records and logs are left.
+    gone: bool = False  # The object is no longer in the API.
+    restarting: frozenset[str] = frozenset()  # names of containers that restart whatever their exit code is
+    hooks: frozenset[str] = frozenset()  # ids of containers whose postStart hook is running
+    resources: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # those in effect, by container id
+    resize: tuple[Mapping[str, str], ...] = ()  # the conditions of an unfinished resize
+    dead: frozenset[str] = frozenset()  # ids of unready sandboxes that may still hold an address and host ports
+    shutdown_grace: int | None = None  # the longest grace period, if the host shuts down
 
     def newest(self, name: str) -> Container | None:
         found = self.containers.get(name)
@@ -96,7 +76,7 @@ class Observed:
         return newest is not None and newest.state is ContainerState.RUNNING
 
     def all_running(self) -> list[tuple[str, Container]]:
-        """Each with its name."""
+        """Return the name and record of each running container."""
         return [(n, c) for n, found in self.containers.items() for c in found if c.state is ContainerState.RUNNING]
 
     def any_running(self) -> bool:
@@ -108,7 +88,7 @@ def timestamp(nanoseconds: int) -> str | None:
     return _rfc3339(nanoseconds // 1_000_000_000) if nanoseconds else None
 
 
-@lru_cache(maxsize=256)  # cached, because a status contains the same few times again and again
+@lru_cache(maxsize=256)  # A status repeats the same few times.
 def _rfc3339(second: int) -> str:
     return format_time(second)
 

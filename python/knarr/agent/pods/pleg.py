@@ -51,7 +51,7 @@ class PodRecords:
 
 
 class Pleg:
-    """workers(): uid -> worker. orphan(uid): called at each list for pods without a worker."""
+    """The pod lifecycle event generator, as kubelet calls it. Each list calls `orphan` for pods without a worker."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class Pleg:
             await asyncio.sleep(backoff.next())
 
     async def _check(self, container_id: str) -> None:
-        """In a task of its own: it takes seconds if only a child process has run out of memory."""
+        """This needs its own task, because it takes seconds if only a child process has run out of memory."""
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False
@@ -136,8 +136,7 @@ class Pleg:
             del self._unknown[next(iter(self._unknown))]
 
     def ended_unseen(self, container_id: str) -> bool:
-        """Whether its end was reported before its worker knew it, because a container may end while it is being
-        started."""
+        """Whether the container exited during its start, before its worker knew its id."""
         return self._unknown.pop(container_id, container_id) is None
 
     async def await_exit(self, worker: Worker, container_id: str) -> None:
@@ -164,7 +163,7 @@ class Pleg:
             await asyncio.sleep(delay)
 
     async def _pause(self) -> None:
-        """One period, shorter if events were missed."""
+        """Sleep for one period, or less if events were missed."""
         for _ in range(int(LIST_SECONDS / LIST_SECONDS_WITHOUT_EVENTS)):
             await asyncio.sleep(LIST_SECONDS_WITHOUT_EVENTS)
             if self._missed or not self._events:

@@ -86,7 +86,7 @@ def container_hash(container: Mapping[str, Any]) -> str:
     return _hash(container["name"], container.get("image", ""))
 
 
-@lru_cache(maxsize=1024)  # cached, because it is needed whenever a pod is checked
+@lru_cache(maxsize=1024)  # Every sync of a pod needs it.
 def _hash(name: str, image: str) -> str:
     return hashlib.sha256(json.dumps([name, image]).encode()).hexdigest()[:8]
 
@@ -113,7 +113,7 @@ def termination_file(node: NodeFacts, pod: Mapping[str, Any], container: str, at
 
 
 def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
-    """(hostname, fully qualified domain or "")."""
+    """Return the hostname, and the fully qualified domain or ""."""
     spec, metadata = pod["spec"], pod["metadata"]
     if spec.get("hostnameOverride"):
         return _word(spec["hostnameOverride"]), ""
@@ -125,7 +125,7 @@ def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
 
 
 def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
-    """(nameservers, searches, options). If there are several search or domain lines, the last one counts."""
+    """Return the nameservers, search domains and options. The last `search` or `domain` line wins."""
     servers: list[str] = []
     searches: list[str] = []
     options: list[str] = []
@@ -163,7 +163,7 @@ def _word(text: str) -> str:
 
 
 def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
-    """(servers, searches, options) for the pod's resolv.conf."""
+    """Return the nameservers, search domains and options for the pod's resolv.conf."""
     servers, searches, options = _requested_dns(pod, node)
     return servers[:DNS_SERVERS_MAX], _fitting(searches), options
 
@@ -307,7 +307,7 @@ def container_spec(
     mounts: tuple[Mount, ...],
     node: NodeFacts,
 ) -> ContainerSpec:
-    """restarts: the restart count in the status; attempt: unique per container name within the pod.
+    """`restarts` is the count for the status, and `attempt` is unique for each container name in the pod.
 
     Raises ConfigError in the same cases as kubelet's CreateContainerConfigError.
     """

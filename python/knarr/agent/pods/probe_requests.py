@@ -18,7 +18,7 @@ from ..runtime import ExecResult
 
 BODY_BYTES_MAX = 10 << 10
 RESPONSE_BYTES_MAX = 128 << 10
-"""With its headers. The pod decides how much it sends, and its timeout."""
+"""The limit includes the headers. The timeout is no protection, because the pod chooses it."""
 REDIRECTS_MAX = 10
 _lookups = threads(8, "probe-dns")
 """A lookup keeps its thread after its probe has timed out, so slow names would fill asyncio's own pool."""
@@ -27,12 +27,10 @@ PLAIN = "http: server gave HTTP response to HTTPS client"
 
 
 class Outcome(NamedTuple):
-    """answered: whether there was a response, whatever it said."""
-
     ok: bool
     text: str = ""
     warning: bool = False
-    answered: bool = False
+    answered: bool = False  # There was a response, with any status.
 
 
 class _LimitedReader(asyncio.Protocol):
@@ -57,7 +55,7 @@ def exec_output(result: ExecResult) -> str:
 
 
 def target_host(action: Mapping[str, Any], pod_ip: str) -> str:
-    """Raises ValueError. A default such as localhost would be the node's."""
+    """Raises ValueError if there is no address. A default such as localhost would reach the node."""
     if host := action.get("host") or pod_ip:
         return str(host)
     raise ValueError("the pod has no IP address")
@@ -107,7 +105,7 @@ def _connectors() -> Callable[[], Any]:
             return [found | {"host": address} for address in await resolve_host(host)]
 
         async def close(self) -> None:
-            """It holds nothing."""
+            """There is nothing to close."""
 
     class Connector(aiohttp.TCPConnector):
         async def connect(self, *arguments: Any, **keywords: Any) -> aiohttp.connector.Connection:

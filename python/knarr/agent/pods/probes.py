@@ -29,7 +29,7 @@ log = logging.getLogger(__name__)
 
 RETRIES_ON_ERROR = 3
 FIRST_RETRY_SECONDS = 0.25
-"""After a failed readiness probe of an unready container; doubled each time, up to the period."""
+"""The delay after a failed readiness probe of an unready container. It doubles up to the period."""
 SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
 """A probe counts once more for this much of its definition, and of its command and output."""
 COMMAND_BYTES_MAX = 256 << 10
@@ -45,7 +45,7 @@ class Run:
 
 
 def advance(run: Run, success: bool, spec: Mapping[str, Any]) -> tuple[Run, bool | None]:
-    """(the run with one more result, what is now certain: True, False, or None while below the threshold)."""
+    """Add a result. Returns the new streak, and its result if it has reached the threshold, else None."""
     run = Run(success, run.count + 1 if run.last == success else 1)
     threshold = int(spec.get("successThreshold") or 1) if success else int(spec.get("failureThreshold") or 3)
     return run, success if run.count >= threshold else None
@@ -53,7 +53,7 @@ def advance(run: Run, success: bool, spec: Mapping[str, Any]) -> tuple[Run, bool
 
 @dataclass(frozen=True)
 class Target:
-    """Where a container is reached. env: its literal variables, for exec commands."""
+    """The container that a probe checks."""
 
     container_id: str
     ip: str
@@ -61,8 +61,9 @@ class Target:
 
 
 class ContainerProbes:
-    """changed() is called when `state` changed; unhealthy(text) for a failed run, to become an Unhealthy event. counts:
-    of runs, by container, kind and result, are added to."""
+    """changed: called when `state` has changed.
+    unhealthy: records an Event with a reason and a message.
+    counts: receives the number of runs by container, kind and result."""
 
     def __init__(
         self,
@@ -82,7 +83,7 @@ class ContainerProbes:
         self._runtime, self._target, self._started_at, self._clock = runtime, target, started_at, clock
         self._changed, self._unhealthy = changed, unhealthy
         container = target.container
-        # What was reported of this container before the agent was restarted stands until a probe says otherwise.
+        # After a restart of the agent, the reported state stays until a probe changes it.
         self.state = ProbeState(
             started=started or "startupProbe" not in container, ready=ready or "readinessProbe" not in container
         )
@@ -98,7 +99,7 @@ class ContainerProbes:
                 self._running[kind] = self._tasks.supervise(name, partial(self._loop, kind, spec), critical=False)
 
     def only_readiness(self) -> None:
-        """The container is to end: whether it lives is no question any more."""
+        """Stop the startup and liveness probes, because the container is terminating."""
         for kind in ("startup", "liveness"):
             if kind in self._running:
                 self._running[kind].cancel()
@@ -124,14 +125,14 @@ class ContainerProbes:
                     return
             if kind == "readiness" and not outcome and not self.state.ready and retry < period:
                 due, retry = loop.time() + retry, retry * 2
-            else:  # The schedule stays when a probe is slow.
+            else:  # A slow probe does not shift the schedule.
                 due = max(due + period, loop.time())
             if self.state.ready:
                 retry = FIRST_RETRY_SECONDS
             await asyncio.sleep(max(0.0, due - loop.time()))
 
     def _decide(self, kind: str, success: bool) -> bool:
-        """Take a certain result in; True when the probe has said its last word for this container."""
+        """Apply a result that has reached its threshold. Returns True if the probe need not run again."""
         before = self.state
         if kind == "readiness":
             self.state = replace(before, ready=success)
@@ -154,7 +155,7 @@ class ContainerProbes:
             return await run_probe(self._runtime, spec, self._target, pools.probe_rate.charge)
 
     async def _once(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
-        """None: the probe itself could not be run, which says nothing about the container."""
+        """Returns None if the probe could not be run, which says nothing about the container."""
         title = kind.capitalize()
         error = ""
         for _ in range(RETRIES_ON_ERROR):
@@ -177,8 +178,8 @@ class ContainerProbes:
 async def run_probe(
     runtime: Runtime, spec: Mapping[str, Any], target: Target, charge: Callable[[int], None] = lambda _: None
 ) -> Outcome:
-    """One run of a probe's action. charge: takes further costs, in probes. Raises RuntimeCallError, ValueError (a port
-    name or address that is not there)."""
+    """Run a probe once. `charge` is called with extra costs, in probes. Raises RuntimeCallError, or ValueError if the
+    port, address or command is unusable."""
     timeout = float(spec.get("timeoutSeconds") or 1)
     container = target.container
     if action := spec.get("exec"):

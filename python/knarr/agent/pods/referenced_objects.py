@@ -50,7 +50,7 @@ SYNC_SECONDS = 30.0
 POD_BYTES_MAX = 32 << 20
 """The memory of all objects that one pod uses."""
 _NAME = re.compile(r"[a-z0-9.-]{1,253}")
-"""No object has another name. A pod may ask for any text, which must not become part of a selector."""
+"""Matches all valid names. A pod may refer to any text, which must not become part of a selector."""
 
 Key = tuple[str, str, str]
 """(kind, namespace, name); the namespace is "" for cluster-scoped kinds."""
@@ -75,20 +75,17 @@ def _weight(key: Key) -> int:
 
 
 def _memory(value: object) -> int:
-    """In bytes."""
     inner = sum(sys.getsizeof(key) + _memory(item) for key, item in value.items()) if isinstance(value, dict) else 0
     return sys.getsizeof(value) + inner
 
 
 @dataclass
 class _Watched:
-    """size: the memory that the object needs. content: None if it does not exist, or if there was no room for it."""
-
     task: asyncio.Task[Any]
     synced: asyncio.Event
     users: set[str] = field(default_factory=set)
-    content: Object | None = None
-    size: int = 0
+    content: Object | None = None  # None if the object does not exist or did not fit
+    size: int = 0  # the bytes of memory that the object needs
 
     @property
     def held_bytes(self) -> int:
@@ -102,7 +99,7 @@ class _User:
 
 
 class Objects:
-    """changed(uid) is called for each pod that uses a changed object. The client is closed with this."""
+    """Caches the objects. `changed` gets the uid of each pod that uses a changed one. `close` closes the client."""
 
     def __init__(self, client: Client, changed: Callable[[str], None], pools: Pools) -> None:
         self._client, self._changed = client, changed
@@ -155,7 +152,7 @@ class Objects:
                 raise TimeoutError(f'could not read {kind} "{name}" from the API within {SYNC_SECONDS:g} s') from None
 
     def get(self, uid: str, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
-        """None: it does not exist. Raises ConfigError if that is not known: an optional object must not look absent."""
+        """Returns None if the object does not exist. Raises ConfigError if that is unknown, even for optional ones."""
         if not _NAME.fullmatch(name):
             return None
         watched = self._watched.get(key := _key(kind, namespace, name))
@@ -295,7 +292,7 @@ class Tokens:
                 raise VolumeError(f"failed to fetch token: {why}") from None
             if now >= held.expires:
                 raise VolumeError(f"token expired and refresh failed: {why}") from None
-            # a fifth of its lifetime is still left
+            # The old token is still valid for up to a fifth of its lifetime.
             log.warning("could not renew a token: pod=%s error=%s", metadata["name"], why)
             return Token(held.token.value, min(now + self.RETRY_SECONDS, held.expires))
         from knarr.kits.text.timestamps import seconds_or_zero as wall

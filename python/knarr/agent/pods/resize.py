@@ -42,13 +42,12 @@ def resizable(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
 
 
 def amounts(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]:
-    """(request, limit) of one resource; 0 if there is none."""
+    """Return the request and the limit of one resource, each 0 if it is not set."""
     resources = resources or {}
     return amount(resources.get("requests"), name), amount(resources.get("limits"), name)
 
 
 def alike(one: Resources | None, other: Resources | None) -> bool:
-    """Whether CPU and memory are the same."""
     return one == other or all(amounts(one, name) == amounts(other, name) for name in NAMES)
 
 

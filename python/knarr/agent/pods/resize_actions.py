@@ -20,16 +20,13 @@ RETRY_SECONDS = 5.0
 
 @dataclass
 class Resizer:
-    """applied: the resources in effect, by container id. given: the allocated resources, by container name.
-    restart(container, message): restarts it with its new resources. tell(reason, message): records an event."""
-
     shared: Shared
     uid: str
     wanted: dict[str, Any]
-    restart: Callable[[Container, str], None]
+    restart: Callable[[Container, str], None]  # It takes the message for the Event.
     tell: Callable[[str, str], None]
-    given: dict[str, Resources] = field(default_factory=dict)
-    applied: dict[str, Resources] = field(default_factory=dict)
+    given: dict[str, Resources] = field(default_factory=dict)  # the allocated resources, by container name
+    applied: dict[str, Resources] = field(default_factory=dict)  # the resources in effect, by container id
     pending: Hindrance | None = None
     progress: Hindrance | None = None
     due: float = 0.0
@@ -49,7 +46,7 @@ class Resizer:
         return resize.as_allocated(pod, self.given)
 
     def ask(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
-        """The pod with the resources that its spec asks for, if the node has room for them; otherwise `pod`."""
+        """Allocate the requested resources and return the pod with them. If the node has no room, return `pod`."""
         if resize.as_allocated(self.wanted, self.given) is self.wanted:
             self.pending = None
             return pod

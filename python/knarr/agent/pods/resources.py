@@ -75,7 +75,7 @@ def _amount(owner: Mapping[str, Any], part: str, name: str) -> Fraction:
 def container_limits(
     pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int, unified: Mapping[str, str] | None = None
 ) -> Limits:
-    """The container's cgroup values. memory_capacity: that of the node, in bytes. unified: files of cgroup v2."""
+    """Return the container's cgroup values. `memory_capacity` is the node's, and `unified` has cgroup v2 files."""
     requests = (container.get("resources") or {}).get("requests") or {}
     # Runtimes such as the JVM read their own cgroup, so a pod-level limit must show there too.
     cpu_limit = milli(_amount(container, "limits", "cpu") or _amount(pod["spec"], "limits", "cpu"))

@@ -39,8 +39,8 @@ def namespaces(pod: Mapping[str, Any]) -> Namespaces:
 
 
 def sysctls(pod: Mapping[str, Any]) -> dict[str, str]:
-    """By their names with dots. If a name's first separator is a slash, its dots belong to a part such as `eth0.100`,
-    and the two characters swap."""
+    """Return the sysctls by their dotted names. If a name's first separator is a slash, slashes and dots are swapped,
+    because its dots belong to a part such as `eth0.100`."""
     values = {}
     for sysctl in (pod["spec"].get("securityContext") or {}).get("sysctls") or ():
         name = sysctl["name"]
@@ -105,7 +105,7 @@ def sandbox_security(pod: Mapping[str, Any]) -> Security:
 
 
 def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], image: Image | None) -> Security:
-    """image: needed for its user; None if unknown. Raises ConfigError if runAsNonRoot is violated."""
+    """`image` provides the default user, if it is known. Raises ConfigError if runAsNonRoot is violated."""
     shared = pod["spec"].get("securityContext") or {}
     own = container.get("securityContext") or {}
 

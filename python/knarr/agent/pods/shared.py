@@ -27,9 +27,6 @@ from .status import Host
 
 @dataclass(frozen=True, kw_only=True)
 class Shared:
-    """facts() and services() are called at each use, because their results change. hindrance(uid, pod): why
-    the node cannot give a running pod what its spec asks for, or None."""
-
     runtime: Runtime
     client: Client
     recorder: NodeRecorder

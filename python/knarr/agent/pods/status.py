@@ -49,8 +49,8 @@ def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest:
 
 
 def has_init_failed(pod: Mapping[str, Any], name: str, observed: Observed) -> bool:
-    """Whether an init container that has exited has failed. If one of its processes ran out of memory it has, even with
-    exit code 0. A runtime may tell that only after the next container has begun, and then the pod goes on."""
+    """Whether an exited init container has failed. An OOM kill is a failure even with exit code 0, unless the runtime
+    reported it only after the next container had started."""
     newest = observed.newest(name)
     if newest is None or newest.reason != OOM_KILLED or newest.exit_code != 0:
         return newest is not None and newest.exit_code != 0
@@ -65,7 +65,7 @@ def restart_count(container: Container) -> int:
 
 
 def next_restart_count(pod: Mapping[str, Any], name: str) -> int:
-    """For the start of a container of which the runtime has no record: it goes on from the pod's status."""
+    """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
     status = pod.get("status") or {}
     entries = (*(status.get("containerStatuses") or ()), *(status.get("initContainerStatuses") or ()))
     entry: Mapping[str, Any] = next((each for each in entries if each["name"] == name), {})
@@ -87,7 +87,7 @@ def _state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[st
         ended: dict[str, Any] = {
             "exitCode": container.exit_code,
             "reason": container.reason or ("Completed" if container.exit_code == 0 else "Error"),
-            # For a container that never ran, the start is the beginning of time, as in kubelet.
+            # A container that never ran has the epoch as its start, as in kubelet.
             "startedAt": timestamp(container.started_at) or EPOCH,
             "finishedAt": timestamp(container.finished_at) or EPOCH,
             "containerID": f"{prefix}://{container.id}",
@@ -158,7 +158,7 @@ def container_status(
     restarts = should_restart(pod, container, newest)
     has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
     restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not deleting(pod))
-    # It runs again although its policy says no. The API server would not let it leave the state terminated.
+    # It restarts despite its policy. The API server would not let it leave the state `terminated`.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_hooked or _is_restarting(pod, name, observed))
     )
@@ -326,13 +326,13 @@ def conditions(
 
 
 BY_NODE = "TerminationByKubelet"
-"""The reason of a condition DisruptionTarget that is the node's."""
+"""The reason with which the node sets the condition DisruptionTarget."""
 RESIZE = ("PodResizePending", "PodResizeInProgress")
 OWNED = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", *RESIZE)
 
 
 def is_own(condition: Mapping[str, Any]) -> bool:
-    """Whether a condition is the node's to write."""
+    """Whether the node owns this condition."""
     return condition["type"] in OWNED or condition.get("reason") == BY_NODE
 
 
@@ -346,7 +346,7 @@ def merge_conditions(
         previous = before.get(condition["type"], {})
         same = previous.get("status") == condition["status"]
         if condition["type"] == "PodScheduled" and same:
-            entry = dict(previous)  # set by the scheduler or the binding; keep its text
+            entry = dict(previous)  # Keep the text that the scheduler or the binding set.
         else:
             since = previous["lastTransitionTime"] if same else now
             probed = since if condition["type"] in RESIZE else None
@@ -412,7 +412,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     if rejection is not None:
         which = "Failed"
     if which in ENDED and old.get("phase") not in ENDED and observed.any_running():
-        # Not before the last container has ended, because others may then reuse the pod's resources.
+        # Keep the phase until the last container has exited, because a final phase frees the pod's resources.
         which, rejection = old.get("phase") or "Pending", None
     status: dict[str, Any] = {
         k: v for k, v in old.items() if k in ("nominatedNodeName", "resize", "resourceClaimStatuses")

@@ -126,7 +126,7 @@ class Reporter:
         return self._idle.is_set()
 
     def seen(self, pod: Mapping[str, Any]) -> None:
-        """The object as it is, or recently was, in the API."""
+        """Compare a revision from the watch with the status that was sent."""
         if not self._idle.is_set():
             self._look_again = True
         elif revision(pod) > self._revision:
@@ -172,7 +172,7 @@ class Reporter:
 
     async def run(self) -> None:
         backoff = Backoff(0.1, 10.0)
-        if self._due:  # left by a run that failed
+        if self._due:  # A failed run has left a patch.
             self._latch.set()
         while not self._moot:
             await self._latch.wait()

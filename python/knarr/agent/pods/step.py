@@ -59,24 +59,19 @@ class RemoveSandbox:
 
 @dataclass(frozen=True)
 class StartContainer:
-    """restarts: the restart count to report. backoff: the back-off to remember when it starts."""
-
     name: str
-    restarts: int
-    backoff: CrashBackoff | None = None
+    restarts: int  # the restart count to report
+    backoff: CrashBackoff | None = None  # It is remembered when the container starts.
 
 
 @dataclass(frozen=True)
 class KillContainer:
-    """message: for the Killing event. grace: in seconds, including the preStop hook's time. held: after the hook, the
-    signal waits as long as decisions say so, but not beyond the grace period."""
-
     id: str
     name: str
-    grace: int
-    message: str
+    grace: int  # seconds, including the preStop hook
+    message: str  # for the Event `Killing`
     reason: str = ""
-    held: bool = False
+    held: bool = False  # The signal waits for other containers, but not beyond the grace period.
 
 
 @dataclass(frozen=True)
@@ -114,11 +109,9 @@ Action = (
 
 @dataclass(frozen=True)
 class Decision:
-    """actions: to start now. waiting: states of containers that are in back-off. wake_at: wall seconds."""
-
     actions: tuple[Action, ...] = ()
-    waiting: Mapping[str, Failure] = field(default_factory=dict)
-    wake_at: float = math.inf
+    waiting: Mapping[str, Failure] = field(default_factory=dict)  # the states of containers in back-off
+    wake_at: float = math.inf  # Unix time
 
 
 def grace_seconds(pod: Mapping[str, Any]) -> int:
@@ -131,7 +124,7 @@ def grace_seconds(pod: Mapping[str, Any]) -> int:
 
 
 def step(pod: Mapping[str, Any], observed: Observed, now: float) -> Decision:
-    """now: wall seconds."""
+    """`now` is the Unix time."""
     if deleting(pod) or observed.gone or observed.rejection is not None:
         return _end(pod, observed)
     status = pod.get("status") or {}
@@ -161,7 +154,7 @@ def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace:
 
 
 def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
-    """Containers first, then sandboxes; empty when all have stopped."""
+    """Stop the containers first, and then the sandboxes. Returns nothing when all have stopped."""
     grace = 1 if observed.gone and not deleting(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
         grace = min(grace, observed.rejection.grace)

@@ -38,14 +38,14 @@ log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
 BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
-"""A decision looks at all containers. While more actions than this run, one decision serves several of their ends."""
+"""A decision reads all containers. With more running actions than this, their completions are handled in batches."""
 SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
 
 
 class PodWorker(PodActions):
-    """`update` and the `saw_*` methods bring news; `run` works until the pod is gone."""
+    """`update` and the `on_*` methods pass in changes. `run` works until the pod is gone."""
 
     def __init__(
         self,
@@ -68,13 +68,13 @@ class PodWorker(PodActions):
         self._stopped = asyncio.Event()
         is_pending = self._status.get("phase", "Pending") == "Pending"
         self._pending_since = time.monotonic() if is_pending else None
-        # What keeps the worker busy, in a kubelet's words, and since when.
+        # The current operation and its start time, for kubelet's metric of pod workers.
         self._operation: tuple[str, float] | None = ("create", time.monotonic())
 
     @property
     def ended(self) -> bool:
-        """Whether what it held is free: it has ended, or its object is gone, however long its containers take to
-        follow. The scheduler gives it away at the same moment."""
+        """Whether the pod has finished or is gone from the API. The scheduler then reuses its resources, even if its
+        containers are still stopping."""
         return self._gone or is_finished(self.pod)
 
     @property
@@ -85,7 +85,7 @@ class PodWorker(PodActions):
     # Inputs
 
     def update(self, pod: dict[str, Any]) -> None:
-        """Another revision of the object."""
+        """Accept a new revision of the pod."""
         self._reporter.seen(pod)
         before, self.pod = self.pod, (pod := self._resizer.view(pod))
         others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED]
@@ -121,7 +121,7 @@ class PodWorker(PodActions):
         self._latch.set()
 
     def evict(self, signal: str, message: str, disruption: bool = False) -> None:
-        """End the pod at once, for the node's sake, unless it is critical. signal: what it used too much of."""
+        """Terminate the pod at once, unless it is critical. `signal` names the resource that it used too much of."""
         if self._rejection is None and not is_critical(self.pod):
             metrics.EVICTIONS.increment(signal)
             self._tell("Warning", "Evicted", message)
@@ -147,13 +147,13 @@ class PodWorker(PodActions):
         await self._reporter.flushed()
 
     async def remove_dead(self) -> None:
-        """The records of a pod that has ended, with what its containers wrote: the disk is short."""
+        """Remove the containers of a finished pod, to free disk space."""
         if is_finished(self.pod):
             for container in [c for c in self.containers.values() if c.state is ContainerState.EXITED]:
                 await self._remove_container(container.id)
 
     def objects_changed(self) -> None:
-        """A ConfigMap or Secret the pod uses is there, or different, or gone."""
+        """Handle the creation, change or deletion of a ConfigMap or Secret that the pod uses."""
         self._volumes_due = 0.0
         for history in self._histories.values():
             if history.failure is not None and history.failure.reason == "CreateContainerConfigError":
@@ -163,7 +163,7 @@ class PodWorker(PodActions):
     # The loop
 
     async def run(self) -> None:
-        """Until the pod is gone from the API and the node. Cancelled: containers go on, tasks end."""
+        """Run until the pod is gone from the API and the node. Cancelling this leaves the containers running."""
         TENANT.set(self.namespace)
         if self.has_started() and not self.ended:
             self._size.adopt(self._shared.pools)
@@ -269,7 +269,7 @@ class PodWorker(PodActions):
         )
 
     def _show(self, decision: steps.Decision, now: float) -> None:
-        """Compute the status and offer it; tell of back-offs that begin."""
+        """Compute and report the status, and record an Event for each new back-off."""
         for name in decision.waiting:
             if not self._histories[name].told_backoff:
                 self._histories[name].told_backoff = True
@@ -317,7 +317,7 @@ class PodWorker(PodActions):
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
     def _resize_step(self, now: float) -> float:
-        """Take what the spec asks for if the node has it, and give it to the containers; returns when to look again."""
+        """Allocate and apply a pending resize. Returns when to check again."""
         resizer = self._resizer
         if self.ended or deleting(self.pod) or self._rejection is not None:
             return math.inf
@@ -339,7 +339,7 @@ class PodWorker(PodActions):
     # Volumes
 
     def _volumes_step(self, now: float) -> float:
-        """Set up or refresh what is due; returns when to look again."""
+        """Set up or refresh the volumes if that is due. Returns when to check again."""
         if self._is_ending() or self._is_blocked():
             return math.inf
         if ("volumes", "") in self._doing:
@@ -360,7 +360,7 @@ class PodWorker(PodActions):
         errors = await self._volumes.setup(unused(self.pod))
         self._outdated_volumes = set(errors)
         if not errors:
-            # what failed is tried again after a pause, its renewal, that may be overdue, with it
+            # After an error, the back-off decides instead. An overdue renewal would retry at once.
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())
         for name, message in errors.items():
             if self._volume_errors is None or self._volume_errors.get(name) != message:
@@ -392,7 +392,7 @@ class PodWorker(PodActions):
     # Probes
 
     def _probes(self) -> list[tuple[str, ContainerProbes]]:
-        """Those under way, by container id."""
+        """Return the running probes with their container ids."""
         return [(cid, run.probes) for cid, run in self._runs.items() if run.probes is not None]
 
     def _sync_probes(self) -> None:

@@ -44,8 +44,8 @@ CgroupDriver = Literal["cgroupfs", "systemd"]
 
 
 class RuntimeCallError(Exception):
-    """The runtime refused or did not answer. `details`: its own words alone. `not_found`: the container, sandbox or
-    image does not exist."""
+    """A call failed or timed out. `details` is the runtime's message without a prefix. `not_found` means that the
+    container, sandbox or image does not exist."""
 
     def __init__(self, message: str, *, details: str = "", not_found: bool = False, timed_out: bool = False) -> None:
         super().__init__(message)
@@ -67,31 +67,28 @@ class ContainerState(Enum):
 
 @dataclass(frozen=True)
 class RuntimeInfo:
-    """name and version of the runtime; `network_ready` with the runtime's words when it is not. cgroup_driver: with
-    "systemd", a sandbox's cgroup_parent must be the path of a slice. recursive_readonly: its default handler supports
-    such mounts. selinux: it labels containers. strict_groups: it obeys supplementalGroupsPolicy."""
+    """The status and features of a runtime."""
 
     name: str
     version: str
     ready: bool = True
     network_ready: bool = True
-    message: str = ""
-    cgroup_driver: CgroupDriver = "cgroupfs"
-    recursive_readonly: bool = False
-    selinux: bool = False
-    strict_groups: bool = False
+    message: str = ""  # why it or its network is not ready
+    cgroup_driver: CgroupDriver = "cgroupfs"  # With "systemd", a cgroup_parent must be the path of a slice.
+    recursive_readonly: bool = False  # Its default handler supports such mounts.
+    selinux: bool = False  # It labels containers.
+    strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
 
 
 @dataclass(frozen=True)
 class Namespaces:
-    """host_*: share the node's. share_process: one PID namespace for the pod's containers. target: the container whose
-    PID namespace this one joins."""
+    """The Linux namespaces that a container shares with the host or with other containers."""
 
     host_network: bool = False
     host_pid: bool = False
     host_ipc: bool = False
-    share_process: bool = False
-    target: str = ""
+    share_process: bool = False  # The pod's containers have one PID namespace.
+    target: str = ""  # the id of the container whose PID namespace this one joins
 
 
 @dataclass(frozen=True)
@@ -104,12 +101,12 @@ class PortMapping:
 
 @dataclass(frozen=True)
 class Limits:
-    """What cgroups enforce. cpu_shares 2..262144; cpu_quota in us per cpu_period, memory in bytes, 0 for none."""
+    """The values of a cgroup. 0 means no limit."""
 
-    cpu_shares: int = 0
-    cpu_quota: int = 0
+    cpu_shares: int = 0  # 2 to 262144
+    cpu_quota: int = 0  # microseconds per cpu_period
     cpu_period: int = 0
-    memory: int = 0
+    memory: int = 0  # bytes
     oom_score_adj: int = 0
     unified: Mapping[str, str] = field(default_factory=dict)
 
@@ -126,10 +123,9 @@ class SELinuxLabel:
 
 @dataclass(frozen=True)
 class Security:
-    """user/group: numeric ids, None leaves the image's. seccomp: "RuntimeDefault", "Unconfined" or "Localhost:PATH".
-    apparmor: the same with "Localhost:NAME", or "" to let the runtime decide."""
+    """The security settings of a container or sandbox."""
 
-    user: int | None = None
+    user: int | None = None  # None keeps the image's user.
     group: int | None = None
     username: str = ""
     supplemental_groups: tuple[int, ...] = ()
@@ -139,10 +135,10 @@ class Security:
     no_new_privs: bool = False
     add_capabilities: tuple[str, ...] = ()
     drop_capabilities: tuple[str, ...] = ()
-    seccomp: str = "Unconfined"
+    seccomp: str = "Unconfined"  # "RuntimeDefault", "Unconfined" or "Localhost:PATH"
     masked_paths: tuple[str, ...] = ()
     readonly_paths: tuple[str, ...] = ()
-    apparmor: str = ""
+    apparmor: str = ""  # like seccomp, with "Localhost:NAME"; "" lets the runtime decide
     selinux: SELinuxLabel | None = None
 
 
@@ -267,16 +263,15 @@ class Container:
 
 @dataclass(frozen=True)
 class Image:
-    """id: the digest of its configuration; user: what its USER says, split into a number or a name. pinned: the
-    runtime needs it."""
+    """An image in the runtime. Its USER is in either `uid` or `username`."""
 
-    id: str
+    id: str  # the digest of its configuration
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     size: int = 0
     uid: int | None = None
     username: str = ""
-    pinned: bool = False
+    pinned: bool = False  # It must not be removed.
 
 
 @dataclass(frozen=True)
@@ -288,16 +283,15 @@ class ExecResult:
 
 @dataclass(frozen=True)
 class ContainerStats:
-    """cpu in ns of CPU time since the start, and as billionths of a core now; memory (working set, rss) and the
-    writable layer in bytes."""
+    """The usage of one container. Sizes are in bytes."""
 
     id: str
     at: int
-    cpu_ns: int
+    cpu_ns: int  # the CPU time since its start
     working_set: int
     rss: int
-    writable: int
-    nano_cores: int = 0
+    writable: int  # the size of its writable layer
+    nano_cores: int = 0  # the current CPU usage, in billionths of a core
     _: KW_ONLY
     writable_inodes: int = 0
 
@@ -310,7 +304,7 @@ class Filesystem:
 
 
 class Runtime(Protocol):
-    """Every call raises RuntimeCallError. Stop and remove of what does not exist succeed."""
+    """Every call raises RuntimeCallError. Stopping or removing something that does not exist succeeds."""
 
     async def info(self) -> RuntimeInfo: ...
     async def run_sandbox(self, spec: SandboxSpec) -> str: ...
@@ -321,7 +315,7 @@ class Runtime(Protocol):
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str: ...
     async def start_container(self, container_id: str) -> None: ...
     async def update_container(self, container_id: str, limits: Limits) -> None:
-        """Other limits for a container that runs; 0 leaves a value as it is."""
+        """Change the limits of a running container. A value of 0 is left unchanged."""
         ...
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None: ...
@@ -342,11 +336,11 @@ class Runtime(Protocol):
     async def image_filesystem(self) -> Filesystem | None: ...
     async def stats(self) -> Sequence[ContainerStats]: ...
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:
-        """None: connect yourself. A runtime whose pods have no network answers for them."""
+        """Simulate a probe of a pod without a network. Returns None if the caller must connect itself."""
         ...
 
     def events(self) -> AsyncIterator[str]:
-        """Ids of containers whose task ended; ends (StopAsyncIteration) where the runtime tells no events."""
+        """Yield the ids of containers that exit. Ends at once if the runtime has no events."""
         ...
 
     async def close(self) -> None: ...

@@ -44,7 +44,7 @@ from .grpc import translate
 log = logging.getLogger(__name__)
 
 CALL_SECONDS = 120.0
-"""Any call but pulls and stops: kubelet's --runtime-request-timeout."""
+"""The timeout of all calls except pulls and stops, like kubelet's --runtime-request-timeout."""
 INFO_SECONDS = 30.0
 PULL_SECONDS = 4 * 3600.0
 """The CRI reports no progress of a pull. containerd 1.7 and later end a stalled one themselves."""
@@ -137,7 +137,7 @@ class CriRuntime:
         return str((await self._call("RunPodSandbox", request, 240.0)).pod_sandbox_id)
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
-        """Where the pod's network namespace is hidden by a mount, it is freed first."""
+        """If a mount hides the pod's network namespace, remove that first."""
         request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
         try:
             await self._forgiving("StopPodSandbox", request)
@@ -309,13 +309,13 @@ class CriRuntime:
     # Events
 
     async def events(self) -> AsyncIterator[str]:
-        """Container ids. containerd is asked by its own service: its CRI answers Unimplemented up to 1.6."""
+        """Use containerd's own event service if there is one, because its CRI has no events up to 1.6."""
         filters = ['topic=="/tasks/exit",namespace==k8s.io', 'topic=="/tasks/oom",namespace==k8s.io']
         request = events_pb2.SubscribeRequest(filters=filters)
         try:
             async for envelope in self._events.stream("Subscribe", request):
                 ended = task_events_pb2.TaskExit.FromString(envelope.event.value)
-                # An exec's end (a probe's, say) carries the exec's own id; only the task's end is an event here.
+                # The exit of an exec, such as a probe, has its own id and is ignored.
                 if ended.id in ("", ended.container_id):
                     yield ended.container_id
             return

@@ -1,4 +1,4 @@
-"""What the runtimes' files need to get through a power cut."""
+"""Makes the runtimes' files safe against a power cut."""
 
 from __future__ import annotations
 

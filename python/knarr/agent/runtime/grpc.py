@@ -1,4 +1,4 @@
-"""The errors of gRPC calls, as the agent knows them."""
+"""Converts gRPC errors to RuntimeCallError."""
 
 from __future__ import annotations
 

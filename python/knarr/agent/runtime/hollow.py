@@ -46,8 +46,9 @@ CPU_USED, MEMORY_USED = Fraction(1, 1000), Fraction(8 << 20)
 
 
 class HollowRuntime:
-    """cluster_cidr: where addresses are taken from, in turn; they reach nobody. node: its name says where to begin, so
-    that the pods of few nodes differ. annotations(uid): those that a pod has now, None where it is not known."""
+    """cluster_cidr: the range of the pods' addresses, which are not reachable.
+    node: its name selects the first address, so that nodes rarely overlap.
+    annotations: returns a pod's current annotations by uid, or None."""
 
     def __init__(
         self,
@@ -56,9 +57,9 @@ class HollowRuntime:
         annotations: Callable[[str], Mapping[str, str] | None] = lambda uid: None,
     ) -> None:
         self._annotations = annotations
-        self._used: dict[str, tuple[int, int]] = {}  # by container: when last asked, CPU time until then
+        self._used: dict[str, tuple[int, int]] = {}  # each container's last sample time and CPU time
         self._sandboxes: dict[str, Sandbox] = {}
-        self._taken: set[tuple[str, int]] = set()  # uid and attempt of each
+        self._taken: set[tuple[str, int]] = set()  # each sandbox's pod uid and attempt
         self._containers: dict[str, Container] = {}
         self._ends: dict[str, tuple[float, int]] = {}
         self._events: asyncio.Queue[str] = asyncio.Queue()
@@ -237,7 +238,7 @@ class HollowRuntime:
 
 
 def _ends(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None:
-    """After how many seconds a container ends, and how; None: when it is stopped."""
+    """Return the seconds until a container exits, and its exit code. None means that it runs until it is stopped."""
     if spec.role == "init":
         return 0.0, 0
     code = sandbox.annotations.get(EXIT_CODE)
@@ -250,7 +251,7 @@ def _ends(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None
 
 
 def _amount(annotations: Mapping[str, str], name: str, usual: Fraction) -> Fraction:
-    """What an annotation says, if it is a quantity."""
+    """Return the quantity in an annotation, or the default if it is missing or invalid."""
     try:
         return max(quantity(annotations[name]), Fraction(0)) if name in annotations else usual
     except ValueError:

@@ -41,15 +41,15 @@ OPERATIONS: Final = {
     "image_filesystem": "image_fs_info",
     "stats": "list_container_stats",
 }
-"""By the method of `Runtime`."""
+"""Maps each method of `Runtime` to kubelet's name for the operation."""
 _POOLS: Final = (
     ("run_sandbox",),
     ("start_container", "update_container"),
     ("stop_sandbox", "remove_sandbox", "remove_container"),
     ("sandbox", "container", "image"),
 )
-"""Apart, so that calls that hang delay only their like. Creations, pulls and probes have pools of their own. Hooks and
-the stop of a container must not wait, because the grace period runs."""
+"""Each group has its own pool, so that hanging calls do not delay other groups. Creations, pulls, probes and hooks are
+limited by their callers. Stopping a container never waits, because its grace period is running."""
 CALLS_SHARE = 32
 
 

@@ -50,7 +50,7 @@ class Denied:
 
 
 def segments(path: str) -> list[str]:
-    """The one reading of a decoded path, for both authorization and routing."""
+    """Split a decoded path. Authorization and routing must both use this function."""
     return [part for part in path.split("/") if part]
 
 
@@ -66,7 +66,7 @@ def subresources(path: str) -> list[str]:
 
 
 class Access:
-    """client: the node's own; it may create reviews. clock: seconds, for the age of cached answers."""
+    """Checks requests by creating reviews with the node's own client."""
 
     def __init__(self, client: Client, node: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._client, self._node, self._clock = client, node, clock
@@ -75,8 +75,8 @@ class Access:
         self._caches_tokens_from = clock()
 
     def forget_tokens(self) -> None:
-        """After a key was retired or a host removed. A master may learn of that later than this node, so no token is
-        cached for a while."""
+        """Clear the cache after a key or host was removed. Caching pauses for a while, because a master may learn of
+        the removal later than this node."""
         self._kept = {key: kept for key, kept in self._kept.items() if not isinstance(kept[1], Asker)}
         self._caches_tokens_from = self._clock() + TOKEN_SECONDS
 

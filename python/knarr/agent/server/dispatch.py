@@ -30,7 +30,7 @@ _TEXT = "text/plain; charset=utf-8"
 
 
 class Bridge:
-    """`call` is what the core invokes, on any thread; everything else happens in the loop it was made in."""
+    """The core invokes `call` on any thread. Everything else runs in the event loop that created the bridge."""
 
     def __init__(self, handlers: Handlers, access: Access) -> None:
         self._handlers, self._access = handlers, access
@@ -96,7 +96,7 @@ class Bridge:
 
 
 def written(path: Path) -> int:
-    """When a file was written; 0 where it cannot be seen."""
+    """Returns 0 if the file cannot be read."""
     try:
         return path.stat().st_mtime_ns
     except OSError:
@@ -104,7 +104,7 @@ def written(path: Path) -> int:
 
 
 class NodeApi:
-    """The HTTPS server of the node, where the configuration asks for one."""
+    """The HTTPS server of the node. It starts only if a port and certificates are configured."""
 
     def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
         self._config, self._access, self._bridge = config, access, Bridge(handlers, access)
@@ -142,7 +142,7 @@ class NodeApi:
             self._server.revoke(host, valid_from)
 
     async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
-        """New connections are shown the certificate that the file has by now."""
+        """Reload the certificate whenever its file changes."""
         shown = written(certificate)
         while True:
             await asyncio.sleep(CERTIFICATE_CHECK_SECONDS)
@@ -152,7 +152,7 @@ class NodeApi:
                 reload()
                 shown = now
                 report_healthy()
-            except (OSError, ValueError) as error:  # its key may be being written: the next look takes both
+            except (OSError, ValueError) as error:  # The key may not be written yet, so the next check retries.
                 log.warning("could not load the renewed certificate: error=%s", error)
                 report_failure(f"could not load the renewed certificate: {error}")
 

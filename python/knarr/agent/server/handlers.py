@@ -49,10 +49,10 @@ log = logging.getLogger(__name__)
 
 Query = Mapping[str, Sequence[str]]
 RELEASED = "released.knarr.dev/"
-"""Followed by a volume's name: the annotation of the Node by which the provisioner permits its removal."""
+"""The provisioner permits a volume's removal by annotating the Node with this prefix and the volume's name."""
 _ACCEPT_POST = ("attach", "exec", "portForward", "stats", "volumes")
 WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
-"""What is said in place of a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
+"""These texts replace a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
 
 
 @dataclass(frozen=True)
@@ -64,15 +64,13 @@ class Whole:
 
 @dataclass(frozen=True)
 class Chunks:
-    """The body comes in pieces; the first is there before the head is sent, so that errors still can be."""
-
     content_type: str
     chunks: AsyncIterator[bytes]
 
 
 @dataclass(frozen=True)
 class Upgrade:
-    """Pass the client's request on to this URL, bytes both ways."""
+    """Proxy the client's connection to this URL."""
 
     url: str
 
@@ -93,8 +91,7 @@ class PodView(Protocol):
 
 
 class Handlers:
-    """pods(): the workers. machine(): the last measurement. own_metrics(): /metrics without the volumes. volumes:
-    those of the class `local-path`."""
+    """`own_metrics` renders /metrics without the volumes. `load_pod` finds a pod that has no worker."""
 
     def __init__(
         self,
@@ -124,7 +121,7 @@ class Handlers:
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
 
     async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
-        """Never raises for what a client sent."""
+        """An invalid request gets an error response, and never raises."""
         parts = segments(path)
         # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
         if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
@@ -195,7 +192,7 @@ class Handlers:
         return _text(404, "404 page not found\n")
 
     async def _running_pods(self) -> list[dict[str, Any]]:
-        """What the runtime runs now, whatever the API says: the newest pod first, with its running containers."""
+        """List the runtime's pods with their running containers, newest first."""
         own = {AGENT: self._facts().instance}
         sandboxes = await self._runtime.sandboxes(own)
         running: dict[str, list[dict[str, Any]]] = {each.id: [] for each in sandboxes}
@@ -223,7 +220,7 @@ class Handlers:
         return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
     async def _remove_volume(self, name: str) -> Whole:
-        """The request alone is not enough, because many monitoring tools may use `nodes/proxy`."""
+        """The Node must have the provisioner's annotation, because many monitoring tools may use `nodes/proxy`."""
         volumes = self._volumes
         if "/" in name or "\0" in name or name in ("", ".", ".."):
             raise ValueError(f"not a volume name: {name}")
@@ -245,7 +242,7 @@ class Handlers:
         found = [view for view in self._pods() if is_meant(view)]
         if not found:
             raise LookupError("pod does not exist")
-        # A deleted pod may still be on its way out when a newer one has its name.
+        # A deleted pod may still be terminating when a newer one has its name.
         return max(reversed(found), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
 
     def _container(self, view: PodView, name: str, previous: bool = False) -> Container:
@@ -254,7 +251,7 @@ class Handlers:
             raise LookupError(f'container "{name}" not found in pod "{metadata["name"]}"')
         where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
         if previous:
-            # What the status tells last of: while the next start is waited for, the one that ended just now.
+            # Follow `lastState`. During a back-off, it names the container that exited most recently.
             last = ((_status(view.pod, name).get("lastState") or {}).get("terminated") or {}).get("containerID") or ""
             found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
             if not found:
@@ -327,7 +324,7 @@ class Handlers:
         return found
 
     async def _usage(self, details: bool = False) -> list[PodUsage]:
-        """Of all pods; details: of their cgroups and networks too."""
+        """Measure all pods. `details` adds the counters of their containers' cgroups and of their networks."""
         by_id = {s.id: s for s in await self._runtime.stats()}
         found = []
         for view in self._pods():

@@ -33,7 +33,7 @@ BLOCK_BYTES = 64 << 10
 FOLLOW_SECONDS = 0.1
 """How often a followed file is checked, with a stat(2)."""
 CHECKS_PER_SECOND_MAX = 500
-"""Of all followed files of a namespace."""
+"""The limit applies to all followed files of a namespace together."""
 SETTLE_SECONDS = 2.0
 """containerd writes what it has buffered to the old file after it has opened the new one. The store waits as long."""
 _FRACTION_DIGITS = 9
@@ -42,12 +42,10 @@ _STAMP = "%Y%m%d-%H%M%S"
 
 @dataclass(frozen=True)
 class LogOptions:
-    """since: RFC 3339 text to which the lines' times are compared, or "". tail, limit_bytes: None for no limit."""
-
     follow: bool = False
     timestamps: bool = False
-    tail: int | None = None
-    since: str = ""
+    tail: int | None = None  # None means all lines.
+    since: str = ""  # an RFC 3339 time, or ""
     limit_bytes: int | None = None
 
     @staticmethod
@@ -94,7 +92,7 @@ def _utc(stamp: bytes) -> str:
 
 
 def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
-    """(time, content, with its newline unless it is a partial line); None for an invalid line."""
+    """Return a line's time and content, or None if it is invalid. A partial line has no newline."""
     if line.startswith(b"{"):
         return _docker_line(line)
     parts = line.rstrip(b"\n").split(b" ", 3)
@@ -183,7 +181,7 @@ class _Cut:
 
 
 class Readers:
-    """The open logs of one namespace. They share one thread, and the more they are, the less often each is checked."""
+    """The open logs of one namespace. They share one thread and one rate of checks."""
 
     def __init__(self) -> None:
         self.disk = DiskQueue()

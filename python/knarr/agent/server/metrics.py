@@ -31,16 +31,13 @@ _VOLUME_METRICS = {
 
 @dataclass(frozen=True)
 class PodUsage:
-    """accounts: by container id; interfaces: none for pods in the host's network. sandbox: its id. volumes:
-    entries of the stats summary."""
-
     pod: Mapping[str, Any]
     containers: Sequence[tuple[Container, ContainerStats]]
-    sandbox: str = ""
+    sandbox: str = ""  # its id
     cgroup: str = ""
-    accounts: Mapping[str, Accounts] = field(default_factory=dict)
-    interfaces: Sequence[Interface] = ()
-    volumes: Sequence[Mapping[str, Any]] = ()
+    accounts: Mapping[str, Accounts] = field(default_factory=dict)  # by container id
+    interfaces: Sequence[Interface] = ()  # Pods in the host's network have none.
+    volumes: Sequence[Mapping[str, Any]] = ()  # entries of the stats summary
     sandbox_image: str = ""
 
     @property
@@ -67,13 +64,13 @@ class PodUsage:
 
 @dataclass(frozen=True)
 class NodeUsage:
-    """Bytes, counts; cpu_ns since the machine started; at: nanoseconds since the epoch."""
+    """Sizes are in bytes, and times in nanoseconds since the epoch."""
 
     name: str
     at: int
     started_at: int
     cpus: int
-    cpu_ns: int
+    cpu_ns: int  # the CPU time since the boot
     memory: int
     working_set: int
     disk: int

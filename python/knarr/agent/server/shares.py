@@ -11,7 +11,7 @@ from knarr.kits.shares import FairAmounts
 from .access import segments
 
 NAMESPACE_STREAMS_MAX: Final = 512
-"""Four for each pod of a full node, and some more."""
+"""This allows more than four streams for each pod of a full node."""
 STREAMS_MAX: Final = 2048
 NAMESPACE_STREAMS_MIN: Final = 16
 """A namespace gets these even if the node has reached its limit."""
@@ -30,7 +30,7 @@ def pod_namespace(path: str) -> str:
 
 
 def tenant_of(path: str, query: Iterable[tuple[str, str]]) -> str:
-    """Whose share of the agent's threads and calls a request takes. Searches without a namespace have one together."""
+    """Return the tenant that a request is charged to. All searches without a namespace count as one."""
     if segments(path) == ["logSearch"]:
         return dict(query).get("namespace") or "*"
     return pod_namespace(path)

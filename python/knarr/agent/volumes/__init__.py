@@ -149,7 +149,7 @@ class PodVolumes:
         return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
 
     def release(self) -> None:
-        """Give the room of the removed files back to the namespace."""
+        """Return the size of the removed files to the namespace's share."""
         for name in self._volumes:
             self._pools.file_bytes.set(*self._holder(name), 0)
 
@@ -192,7 +192,7 @@ class PodVolumes:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)
 
     def over_limit(self) -> tuple[str, str] | None:
-        """(volume, its limit) of an emptyDir that exceeds its sizeLimit. Scans the folders, so do not call it often."""
+        """Return the name and sizeLimit of an emptyDir that exceeds it. This scans directories, so it is slow."""
         for volume in self._context.pod["spec"].get("volumes") or ():
             made = self._volumes.get(volume["name"])
             limit = made.usage_limit() if made is not None else None
@@ -211,8 +211,7 @@ class PodVolumes:
     def container_mounts(
         self, container: Mapping[str, Any], sources: Sources, others: Sequence[Mount] = ()
     ) -> tuple[Mount, ...]:
-        """Prepare the volume mounts of a container. others: its mounts that are not volumes; they end the result.
-        Blocks. Raises ConfigError."""
+        """Prepare the volume mounts of a container, and append `others` to them. Blocks. Raises ConfigError."""
         made = []
         variables = cache(lambda: environment(self._context.pod, container, sources))
         root_of = cache(self._root)

@@ -119,7 +119,7 @@ def _link(folder: Path, paths: Iterable[PurePosixPath]) -> None:
 
 
 def _link_path(folder: Path, path: PurePosixPath) -> PurePosixPath:
-    """The shortest beginning of a file's path that is not a real directory in the volume."""
+    """Return the shortest prefix of a file's path that is not a real directory in the volume."""
     for length in range(1, len(path.parts)):
         try:
             with tree.directory(folder, path.parts[:length]):

@@ -30,8 +30,8 @@ class File(NamedTuple):
 
 
 class Budget:
-    """What the files of a pod's API volumes may still use. Items can repeat a key any number of times, and the agent
-    writes the files, outside the pod's limits."""
+    """Limits the files of a pod's API volumes. Items can repeat a key any number of times, and the files do not count
+    against the pod's own limits, because the agent writes them."""
 
     BYTES_MAX = 256 << 20
     BYTES_PER_FILE = 1 << 10
@@ -85,24 +85,21 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 @earlier_order(4, "mounts", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Context:
-    """The inputs of a volume. sources(): the current objects. local: the node's `local-path` volumes.
-    volumes_dir: instead of `local`, their directory, which is directly in the data directory.
-    mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message), inform:
-    record an Event. is_in_use(claim): whether another pod runs with it."""
+    """The inputs of a volume. `warn` and `inform` record an Event."""
 
     pod: Mapping[str, Any]
     pod_dir: Path
     sources: Callable[[], Sources]
     token: TokenSource
     volume_of: ClaimedVolume = _no_volume
-    volumes_dir: Path | None = None
-    mounts: bool = True
-    files: bool = True
+    volumes_dir: Path | None = None  # It replaces `local`, and is directly in the data directory.
+    mounts: bool = True  # whether this process may mount
+    files: bool = True  # whether files are needed at all
     warn: Callable[[str, str], None] = lambda _reason, _message: None
-    is_in_use: Callable[[str], bool] = lambda _claim: False
+    is_in_use: Callable[[str], bool] = lambda _claim: False  # whether another running pod has the claim
     inform: Callable[[str, str], None] = lambda _reason, _message: None
     csi: CsiManager | None = None
-    local: LocalVolumes | None = None
+    local: LocalVolumes | None = None  # the node's `local-path` volumes
 
     @property
     def fs_group(self) -> int | None:
@@ -119,12 +116,11 @@ class Context:
 
 
 class Volume(Protocol):
-    """One volume of one pod. Containers mount `path`. read_only: whatever the mount says. managed: its files may get
-    the pod's SELinux label."""
+    """One volume of one pod. Containers mount `path`."""
 
     path: Path
-    read_only: bool
-    managed: bool
+    read_only: bool  # If true, it overrides the mount's setting.
+    managed: bool  # Its files may get the pod's SELinux label.
 
     async def fetch(self, budget: Budget) -> None:
         """Get what `setup` needs from the API. Raises VolumeError."""

@@ -143,8 +143,8 @@ class Claim:
         self.read_only = self.read_only or "ro" in options
 
     def verify(self) -> None:
-        """Before each container: a runtime would create a directory that has gone since the setup. Blocks. Raises
-        VolumeError, OSError."""
+        """Check the source before each container starts, or the runtime would create a missing directory. Blocks.
+        Raises VolumeError, OSError."""
         if "local" in self.source and self.is_block:
             self._find_device()
         elif "local" in self.source:

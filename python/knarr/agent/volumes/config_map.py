@@ -12,7 +12,7 @@ from .base import Budget, File, VolumeError, mode_of
 
 
 def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:
-    """source: name, items, optional. Raises VolumeError if an object or key is missing and not optional."""
+    """Return the files of the volume. Raises VolumeError if an object or key is missing and not optional."""
     name = source.get("name", "")
     found = sources.config_maps.get(name)
     optional = bool(source.get("optional"))

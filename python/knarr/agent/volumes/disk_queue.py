@@ -12,9 +12,9 @@ from ..pools import threads
 T = TypeVar("T")
 
 WAITERS = threads(128, "volumes")
-"""For calls that may hang, such as those on NFS: a share has a thread for each pod of a full node."""
+"""These threads run calls that may hang, as on NFS. A share has one for each pod of a full node."""
 WRITERS, SCANNERS = threads(2, "volume-files"), threads(2, "disk-usage")
-"""For the files of API objects, and for measuring directories. They compete with the event loop for the interpreter."""
+"""These threads write API volumes and measure directories. They are few, because they compete for the GIL."""
 
 
 def in_disk_thread(work: Callable[[], T], pool: Executor = WAITERS) -> asyncio.Future[T]:

@@ -13,7 +13,7 @@ from .base import Budget, File, VolumeError, mode_of
 def payload(
     source: Mapping[str, Any], pod: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget
 ) -> dict[str, File]:
-    """source: items. Raises VolumeError for an unsupported field."""
+    """Return the files of the source's items. Raises VolumeError for an unsupported field."""
 
     def field(path: str) -> bytes:
         return field_value(pod, path, sources).encode(errors="surrogateescape")

@@ -19,7 +19,7 @@ MODE = 0o644
 
 
 class FilesVolume:
-    """kind: a key of PLUGINS; spec: the volume's source of that kind."""
+    """`kind` is a key of PLUGINS, and `spec` is the volume's source of that kind."""
 
     read_only, managed = True, True
 

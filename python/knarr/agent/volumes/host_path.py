@@ -52,7 +52,7 @@ class HostPath:
             raise VolumeError(f"hostPath type check failed: {self.path} is not {what}")
 
     def verify(self) -> None:
-        """Before each container: a runtime would create a directory in place of a missing path. Raises VolumeError."""
+        """Check the path before each container starts, or the runtime would create it. Raises VolumeError."""
         if not self._kind.endswith("OrCreate"):
             self.setup()
 

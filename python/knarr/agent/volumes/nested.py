@@ -48,7 +48,7 @@ def reserve_directories(volume: Path, reserved: Iterable[Parts]) -> None:
 
 
 def mount_points(mounts: Sequence[Mount]) -> dict[str, list[tuple[Parts, Path | None]]]:
-    """By the container path of a mount: the mounts directly inside it, with their sources (None: the runtime's)."""
+    """Map each mount's container path to the mounts directly inside it. The runtime's own have no source."""
     sources = dict.fromkeys(RUNTIME_FILES) | {mount.container_path: Path(mount.host_path) for mount in mounts}
     found: dict[str, list[tuple[Parts, Path | None]]] = {}
     for outer, inner, relative in _nesting(sources):
@@ -68,7 +68,7 @@ def create_mount_point(outer: Mount, relative: Parts, source: Path | None) -> No
 
 
 def _nesting(paths: Iterable[str]) -> Iterator[tuple[str, str, Parts]]:
-    """For each mount path inside another: the nearest enclosing one, itself, and the way from there."""
+    """For each nested mount, yield the nearest enclosing path, its own path, and the relative path between them."""
     cleaned = {PurePosixPath(posixpath.normpath("/" + path.lstrip("/"))).parts: path for path in paths}
     enclosing: list[tuple[Parts, str]] = []
     for parts, path in sorted(cleaned.items()):

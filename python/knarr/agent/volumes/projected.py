@@ -20,7 +20,7 @@ TOKEN_SECONDS = 3600
 async def payload(
     source: Mapping[str, Any], context: Context, default_mode: int, budget: Budget
 ) -> tuple[dict[str, File], float]:
-    """(files, when to renew the first token). Raises VolumeError with the errors of all sources."""
+    """Return the files and the time of the next token renewal. Raises VolumeError with the errors of all sources."""
     files: dict[str, File] = {}
     errors: list[str] = []
     renew_at = math.inf

@@ -15,7 +15,7 @@ from ..pods.podspec import every_container
 
 
 def requested(pod: Mapping[str, Any]) -> set[str]:
-    """The names of the volumes that need it."""
+    """Return the names of the volumes that need mount propagation."""
     return {
         mount["name"]
         for container in every_container(pod)

@@ -11,7 +11,7 @@ from .config_map import choose
 
 
 def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:
-    """source: secretName (or name, in projected volumes), items, optional. Raises VolumeError."""
+    """Return the files of the volume. A projected source has `name` instead of `secretName`. Raises VolumeError."""
     name = source.get("secretName") or source.get("name", "")
     found = sources.secrets.get(name)
     optional = bool(source.get("optional"))

@@ -31,7 +31,7 @@ from .. import (
 )
 
 KIND, FACTS, ANNOTATIONS = "knarr.dev/docker-kind", "knarr.dev/docker-facts", "knarr.dev/docker-annotations"
-"""Labels of every container that this runtime made: `sandbox` or `container`, and JSON."""
+"""Every container of this runtime has these labels. KIND is `sandbox` or `container`, and the others are JSON."""
 SANDBOX, CONTAINER = "sandbox", "container"
 OWN = (KIND, FACTS, ANNOTATIONS)
 SANDBOX_OOM_SCORE = -998
@@ -66,12 +66,11 @@ def parent_for(driver: CgroupDriver, path: str) -> str:
 
 @dataclass(frozen=True)
 class Machine:
-    """What the documents need to know of this machine. oom_score_least: a lower one is not permitted. log_bytes,
-    log_files: when Docker rotates the log of a container, and how many files it keeps."""
+    """The settings of this machine that requests need."""
 
-    oom_score_least: int = -1000
-    log_bytes: int = 10 << 20
-    log_files: int = 5
+    oom_score_least: int = -1000  # A lower score is not permitted.
+    log_bytes: int = 10 << 20  # the size at which Docker rotates a log
+    log_files: int = 5  # how many files of a log Docker keeps
 
 
 def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine: Machine) -> Document:
@@ -170,7 +169,7 @@ def container_document(
 
 
 def limits(wanted: Limits) -> Document:
-    """Those that are set. Docker would otherwise allow as much swap as memory."""
+    """Convert the limits that are set. Swap is set too, or Docker would allow as much swap as memory."""
     memory = {"Memory": wanted.memory, "MemorySwap": wanted.memory} if wanted.memory else {}
     cpu = {"CpuShares": wanted.cpu_shares, "CpuQuota": wanted.cpu_quota, "CpuPeriod": wanted.cpu_period}
     return {**memory, **{name: value for name, value in cpu.items() if value}}
@@ -186,7 +185,7 @@ def _user(security: Security) -> str:
 
 
 def _security(security: Security) -> list[str]:
-    """Localhost: Docker wants the profile itself instead of its path. Raises RuntimeCallError if it is not there."""
+    """Docker needs a Localhost profile's contents instead of its path. Raises RuntimeCallError if it is missing."""
     kind, _, path = security.seccomp.partition(":")
     options = ["no-new-privileges"] if security.no_new_privs else []
     if kind == "Unconfined":
@@ -265,7 +264,7 @@ def container(found: Document, image_ref: str) -> Container:
     now = STATES.get(state["Status"], ContainerState.UNKNOWN)
     failed = now is ContainerState.CREATED and bool(state["Error"])
     reason = "OOMKilled" if state["OOMKilled"] else "Error" if code else "Completed"
-    if failed:  # Docker leaves it created
+    if failed:  # Docker leaves a container that failed to start in the state `created`.
         now, reason, ended = ContainerState.EXITED, "StartError", ended or nanoseconds(found["Created"])
     return Container(
         id=found["Id"],

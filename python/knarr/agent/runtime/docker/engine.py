@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 SOCKET = "unix:///var/run/docker.sock"
 API = (1, 41)
-"""What this module speaks. Docker 20.10 was the first to know it, and newer ones still do."""
+"""The API version of this client. Docker supports it since 20.10."""
 CALL_SECONDS = 120.0
 LINE_BYTES_MAX = 1 << 20
 STDOUT, STDERR = 1, 2
@@ -59,8 +59,8 @@ class Engine:
         timeout_seconds: float | None = None,
         stall_seconds: float | None = None,
     ) -> AsyncIterator[bytes]:
-        """The response's body in pieces. body: a value for JSON, or an iterator of bytes. stall_seconds: how long the
-        Engine may send nothing."""
+        """Yield the response's body in chunks. `body` is a JSON value or an iterator of bytes. The call fails if the
+        Engine sends nothing for `stall_seconds`."""
         import aiohttp
 
         if self._session is None:
@@ -160,7 +160,7 @@ class Engine:
         return Connection(reader, writer)
 
     async def _prefix(self, path: str) -> str:
-        """The version to ask for. An Engine that is too old is refused by its name, not by the first unknown field."""
+        """Return the version prefix for a path. An Engine that is too old gets a clear error here."""
         if path == "/version":
             return ""
         if not self._version:
@@ -173,7 +173,7 @@ class Engine:
 
 
 class Connection:
-    """The streams of a process: what is written is its input."""
+    """The streams of a process. Writes go to its stdin."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -189,7 +189,7 @@ class Connection:
             self._writer.write_eof()
 
     async def output(self, terminal: bool) -> AsyncIterator[tuple[int, bytes]]:
-        """(STDOUT or STDERR, bytes) until the process has ended. With a terminal there is only one stream."""
+        """Yield STDOUT or STDERR with each chunk, until the process exits. A terminal has only one stream."""
         while True:
             if terminal:
                 if not (data := await self._reader.read(LINE_BYTES_MAX)):

@@ -20,12 +20,13 @@ from ..disk import read_state
 
 LINK = "eth0"
 PLUGIN_SECONDS = 240.0
-"""As long as a CRI runtime gets to start a sandbox."""
+"""A CRI runtime gets the same time to start a sandbox."""
 
 
 class Plugins:
-    """bin_dir: the plugins' folder. conf_dir: the folder of the network's configuration. results: where the result of
-    each sandbox is kept, until it is removed from the network."""
+    """bin_dir: the directory of the plugins.
+    conf_dir: the directory of the network's configuration.
+    results: the directory that keeps each sandbox's result while it is connected."""
 
     def __init__(self, bin_dir: str, conf_dir: Path, results: Path) -> None:
         self._bin_dir, self._conf_dir, self._results = bin_dir, conf_dir, results
@@ -41,7 +42,7 @@ class Plugins:
             "ports": [mapping(port) for port in spec.ports],
             "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}",
         }
-        # Written first: whatever happens from now on, the plugins can be told to clean up.
+        # Write the record first, so that the plugins can clean up after any failure.
         self._write(sandbox_id, record)
         await self._run("ADD", sandbox_id, {**record, "network": {"plugins": [{"type": "loopback"}]}}, "lo", namespace)
         record["result"] = await self._run("ADD", sandbox_id, record, LINK, namespace)

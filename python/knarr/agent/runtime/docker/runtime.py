@@ -61,8 +61,9 @@ EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
 class DockerRuntime:
     """A Runtime over a Docker Engine.
 
-    pause: the image of sandboxes, which must be there. folder: for what Docker has no field for. mirrors(registry):
-    where to look first, and the login there.
+    pause: the image of sandboxes, which must be present.
+    folder: keeps the state that Docker has no field for.
+    mirrors: returns a registry's mirrors with their logins.
     """
 
     def __init__(
@@ -145,7 +146,6 @@ class DockerRuntime:
         ]
 
     async def _members(self, sandbox_id: str) -> list[Any]:
-        """The containers of a sandbox."""
         listed = await self._list(CONTAINER)
         return [each for each in listed if convert.facts_of(each["Labels"])["sandbox"] == sandbox_id]
 
@@ -219,11 +219,11 @@ class DockerRuntime:
             taken = await self._inspect(name, missing=True) if "already in use" in str(error) else None
             if taken is None:
                 raise
-            # in containerd's words, which the agent knows
+            # Use containerd's message, which the agent recognizes.
             raise RuntimeCallError(f'name "{name}" is reserved for "{taken["Id"]}"') from None
 
     async def _settings(self) -> Mapping[str, Any]:
-        """Asked once: the Engine starts several programs to respond."""
+        """The result is cached, because the Engine starts several programs to respond."""
         if not self._info:
             self._info = await self._engine.call("GET", "/info")
         return self._info
@@ -310,7 +310,7 @@ class DockerRuntime:
             connection = await self._engine.hijack(f"/containers/{container_id}/attach", query)
 
             async def code() -> int:
-                return 0  # the end of the container is not the client's
+                return 0  # An attached client does not get the container's exit code.
 
             return Process(connection, self._resizing(f"/containers/{container_id}"), code)
 
@@ -491,7 +491,7 @@ def _socket_in(pid: int) -> socket.socket:
 
 
 def _make_sources(spec: ContainerSpec) -> None:
-    """Docker refuses a mount of what is not there; a CRI runtime makes a folder."""
+    """Create missing mount sources as directories, like a CRI runtime. Docker would reject them."""
     for mount in spec.mounts:
         if not os.path.lexists(mount.host_path):
             os.makedirs(mount.host_path, exist_ok=True)

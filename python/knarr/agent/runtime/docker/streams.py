@@ -31,9 +31,9 @@ OPEN_SECONDS = 30.0
 GOODBYE_SECONDS = 5.0
 BLOCK_BYTES = 32 << 10
 WAITING_MAX = 64
-"""Blocks of a stream that wait for the process; then the client has to wait."""
+"""How many blocks of a stream are buffered before the client has to wait."""
 REFUSED = b"OCI runtime exec failed: "
-"""How the output of a command begins that could not be started, because there is no such program, say."""
+"""The output begins with this if the command could not be started."""
 PROTOCOLS = ("v4.channel.k8s.io", "portforward.k8s.io")
 
 
@@ -113,7 +113,7 @@ class Streams:
         self._tasks = TaskSet("streams")
 
     async def url(self, serve: Serve) -> str:
-        """Where a client gets what `serve` does."""
+        """Return a single-use URL whose session is handled by `serve`."""
         if self._server is None:
             self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
         token = secrets.token_urlsafe(24)
@@ -163,7 +163,7 @@ class Streams:
 async def run_command(
     session: Session, wanted: set[str], terminal: bool, start: Callable[[], Awaitable[Process]]
 ) -> None:
-    """Connect a client's streams with a process. wanted: their types."""
+    """Connect a client's streams with a process. `wanted` has the types of the streams."""
     streams: dict[str, Stream] = {}
     async with asyncio.timeout(OPEN_SECONDS):
         while not wanted <= streams.keys():
@@ -196,7 +196,7 @@ async def run_command(
 
 
 class Process:
-    """A process that Docker runs, as `run_command` needs it. code(): its exit code, once its output has ended."""
+    """A process that Docker runs. `code` returns its exit code once its output has ended."""
 
     def __init__(
         self,
@@ -218,7 +218,7 @@ async def _resize(source: Stream, resize: Callable[[int, int], Awaitable[None]])
     """Sizes are JSON documents, one after the other."""
     while data := await source.read():
         for line in data.splitlines():
-            with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # the next size will do
+            with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # A later size replaces it.
                 size = json.loads(line)
                 await resize(size["Width"], size["Height"])
 

@@ -26,7 +26,7 @@ class DriverError(VolumeError):
 
     @property
     def is_final(self) -> bool:
-        """If not, the driver may have done the work, or may still be doing it."""
+        """Whether the call has certainly failed. Otherwise the driver may have done the work, or still be doing it."""
         return self.code not in _UNCERTAIN
 
 
@@ -39,12 +39,10 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
 
 @dataclass(frozen=True)
 class Driver:
-    """node_id: its own name for this node. volumes_max: how many volumes it can attach here, 0 for any number."""
-
     name: str
     socket: Path
-    node_id: str
-    volumes_max: int = 0
+    node_id: str  # the driver's name for this node
+    volumes_max: int = 0  # how many volumes it can attach here; 0 for no limit
     topology: Mapping[str, str] = field(default_factory=dict)
     _calls: FairSlots = field(default_factory=lambda: slots(CALLS_SHARE), compare=False, repr=False)
 

@@ -27,12 +27,12 @@ _INFEASIBLE = ("InvalidArgument", "OutOfRange", "NotFound")
 
 
 class Expansion:
-    """claim, volume: their names."""
+    """`claim` and `volume` are the names of the objects."""
 
     def __init__(self, manager: CsiManager, claim: str, volume: str, read_only: bool, context: Context) -> None:
         self._manager, self._context = manager, context
         self._claim, self._volume, self._read_only = claim, volume, read_only
-        self._size_bytes = 0  # on this node
+        self._size_bytes = 0  # the size on this node
         self._rejected_online = False
 
     async def run(self, expand: Callable[[int], Awaitable[None]]) -> None:

@@ -41,14 +41,14 @@ Request = Mapping[str, Any]
 
 
 class CsiManager:
-    """root: the directory that drivers see as kubelet's. Its `pods` is pods_dir, or a bind mount of that."""
+    """Drivers see `root` as kubelet's directory. Its `pods` is `pods_dir`, or a bind mount of that."""
 
     def __init__(self, client: Client, node_name: str, root: Path, pods_dir: Path) -> None:
         self.client, self.node_name, self.root = client, node_name, root
         self._pods_dir = pods_dir
         self._records = {record.key: record for record in records.read_all(pods_dir)}
         self._awaited: dict[str, set[str]] = {}  # by pod uid: the volumes that it has asked to be attached
-        self._staged: set[Path] = set()  # for certain
+        self._staged: set[Path] = set()  # Their staging is known to have succeeded.
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self._operations = TaskSet("csi")
         self._running: dict[asyncio.Task[Any], str] = {}  # the pod uid of each operation
@@ -64,7 +64,6 @@ class CsiManager:
     # The Node and its drivers
 
     def seen(self, node: Mapping[str, Any]) -> None:
-        """Take a revision of the Node."""
         if int(node["metadata"].get("resourceVersion", 0)) >= int(self._node["metadata"].get("resourceVersion", 0)):
             self._node = node
             self._usage_changed.set()
@@ -140,7 +139,7 @@ class CsiManager:
         return dict(status.get("attachmentMetadata") or {})
 
     async def publish(self, record: Record, driver: Driver, stage: Request | None, publish: Request) -> None:
-        """stage, publish: the requests. Raises VolumeError, OSError."""
+        """Stage and publish a volume with the given requests. Raises VolumeError, OSError."""
         await self.exclusively(record, partial(self._publish, record, driver, stage, publish))
 
     def has_volumes(self, pod_uid: str) -> bool:

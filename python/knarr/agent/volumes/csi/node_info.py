@@ -32,7 +32,7 @@ async def announce(client: Client, name: str, drivers: Mapping[str, Driver]) -> 
                 f'but existing label is "{key}":"{labels[key]}"'
             )
         topology[key] = value
-    # The annotation comes first and goes last: after a restart it tells that the CSINode may need an update.
+    # The annotation is added first and removed last. After a restart, it shows that the CSINode may be stale.
     if drivers:
         ids = json.dumps({each: drivers[each].node_id for each in sorted(drivers)}, separators=(",", ":"))
         await client.patch(NODES, name, {"metadata": {"labels": topology, "annotations": {NODE_IDS: ids}}})

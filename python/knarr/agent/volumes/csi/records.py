@@ -35,17 +35,16 @@ DIRECTORY_MODE = 0o750
 
 @dataclass(frozen=True)
 class Record:
-    """One volume of one pod. name: that of the PersistentVolume, or of the inline volume. attached: it is used through
-    a VolumeAttachment. published: the driver may have published it. It may be staged if `staging` exists."""
+    """One volume of one pod. It may be staged if `staging` exists."""
 
     pod_uid: str
-    name: str
+    name: str  # the name of the PersistentVolume or of the inline volume
     driver: str
     handle: str
     target: Path
     staging: Path | None = None
-    attached: bool = False
-    published: bool = False
+    attached: bool = False  # It is used through a VolumeAttachment.
+    published: bool = False  # The driver may have published it.
 
     @property
     def key(self) -> tuple[str, str]:
@@ -112,7 +111,7 @@ def remove(pods_dir: Path, record: Record) -> None:
 
 
 def exists(path: Path) -> bool:
-    """Without touching the file system there, whose server may be gone."""
+    """Check a path without touching its file system, whose server may be gone."""
     return path.parent.is_dir() and path.name in os.listdir(path.parent)
 
 
@@ -124,7 +123,7 @@ def remove_mount_point(path: Path) -> None:
         try:
             path.rmdir()
         except NotADirectoryError:
-            path.unlink()  # the place of a block device
+            path.unlink()  # A block device is published as a file.
     with suppress(OSError):
         path.parent.rmdir()
 

@@ -48,7 +48,7 @@ def sockets(directory: Path) -> set[Socket]:
 
 
 class Registry:
-    """announce(drivers): tells the API about them. It raises ApiError, or VolumeError if one cannot be accepted."""
+    """`announce` reports the drivers to the API. It raises ApiError, or VolumeError if it rejects one."""
 
     def __init__(
         self, directory: Path, announce: Callable[[Mapping[str, Driver]], Awaitable[None]], changed: Callable[[], None]
@@ -60,7 +60,7 @@ class Registry:
 
     @property
     def drivers(self) -> dict[str, Driver]:
-        """By name. If a driver has two sockets, as during its update, the later registration counts."""
+        """Return the drivers by name. If one has two sockets, as during its update, the later registration wins."""
         return {driver.name: driver for driver in self._registered.values()}
 
     async def run(self, announced: bool) -> None:

@@ -34,7 +34,7 @@ _SINGLE_NODE_MODES = {"ReadWriteOnce": "SINGLE_NODE_MULTI_WRITER", "ReadWriteOnc
 
 
 class CsiVolume:
-    """name, spec: those of the PersistentVolume. claim: its claim's name, or "" for an inline volume."""
+    """`name` and `spec` are the PersistentVolume's. `claim` is its claim's name, or "" for an inline volume."""
 
     def __init__(self, name: str, spec: Mapping[str, Any], claim: str, read_only: bool, context: Context) -> None:
         if context.csi is None:
