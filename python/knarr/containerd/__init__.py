@@ -13,7 +13,8 @@ registries. Start reading at `client.py`. `api` is generated: the messages, and 
 from __future__ import annotations
 
 from .archive import full_name
-from .client import SOCKET, Client
+from .client import Client
+from .connection import SOCKET
 from .containers import Container, Process
 from .errors import AlreadyExists, ArchiveError, Error, NoSpace, NotFound
 from .images import Image

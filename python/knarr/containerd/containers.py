@@ -15,7 +15,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf import any_pb2
 
@@ -23,11 +23,9 @@ from knarr.kits.tasks import TaskSet
 
 from . import spec
 from .api import containers_pb2
+from .connection import Connection
 from .errors import Error, NotFound
 from .images import Image
-
-if TYPE_CHECKING:
-    from .client import Client
 
 RUNTIME = "io.containerd.runc.v2"
 STREAM_BYTES_MAX = 1 << 20
@@ -73,7 +71,7 @@ class Process:
 
     def __init__(
         self,
-        client: Client,
+        client: Connection,
         container: str,
         exec_id: str,
         pid: int,
@@ -109,7 +107,7 @@ class Process:
 class Container:
     """A container. `Client.container` makes one."""
 
-    def __init__(self, client: Client, name: str, document: Mapping[str, Any]) -> None:
+    def __init__(self, client: Connection, name: str, document: Mapping[str, Any]) -> None:
         self._client, self.name, self._spec = client, name, document
         self._pipes: list[Pipes] = []
         self._tasks = TaskSet("container")
@@ -183,7 +181,7 @@ class Container:
 
 
 async def create(
-    client: Client,
+    client: Connection,
     name: str,
     image: Image,
     command: Sequence[str],

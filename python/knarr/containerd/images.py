@@ -17,22 +17,17 @@ import uuid
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf import field_mask_pb2
-
-from knarr.kits.text.timestamps import format_time
 
 from . import layout
 from .api import content_pb2, descriptor_pb2, images_pb2
 from .archive import INDEXES, Archive, Descriptor, Packed, digest_of, full_name, processors, read
+from .connection import Connection
 from .errors import AlreadyExists, Error, NotFound
-
-if TYPE_CHECKING:
-    from .client import Client
 
 PIECE_BYTES = 1 << 20
 CONTENT = "containerd.io/gc.ref.content"
@@ -50,11 +45,6 @@ class Image:
     config: Mapping[str, Any]  # user, command, variables and so on, as in OCI's image specification
 
 
-def after(seconds: int) -> str:
-    """A time from now, as containerd's labels have it."""
-    return format_time(datetime.now(UTC) + timedelta(seconds=seconds))
-
-
 def chain_ids(diff_ids: Sequence[str]) -> list[str]:
     """The name of the snapshot of each layer together with those below it."""
     chain: list[str] = []
@@ -63,7 +53,7 @@ def chain_ids(diff_ids: Sequence[str]) -> list[str]:
     return chain
 
 
-async def load(client: Client, path: Path, progress: Callable[[int], None]) -> list[Image]:
+async def load(client: Connection, path: Path, progress: Callable[[int], None]) -> list[Image]:
     """See Client.load."""
     archive = await asyncio.to_thread(read, path)
     with archive:
@@ -77,7 +67,7 @@ async def load(client: Client, path: Path, progress: Callable[[int], None]) -> l
     return [await get(client, image.name) for image in archive.images]
 
 
-async def _load(client: Client, archive: Archive, image: Packed, sent: _Sender) -> None:
+async def _load(client: Connection, archive: Archive, image: Packed, sent: _Sender) -> None:
     """Send an image. A layer is unpacked while the next one is sent."""
     chain = chain_ids(image.diff_ids)
     try:
@@ -98,7 +88,7 @@ async def _load(client: Client, archive: Archive, image: Packed, sent: _Sender) 
 class _Sender:
     """Sends blobs, each of them once."""
 
-    def __init__(self, client: Client, archive: Archive, progress: Callable[[int], None]) -> None:
+    def __init__(self, client: Connection, archive: Archive, progress: Callable[[int], None]) -> None:
         self._client, self._archive, self._progress = client, archive, progress
         self._count = 0
         self._sent: set[str] = set()
@@ -152,7 +142,7 @@ class _Sender:
 
 
 async def _unpack(
-    client: Client,
+    client: Connection,
     layer: Descriptor,
     diff_id: str,
     chain: Sequence[str],
@@ -183,13 +173,13 @@ async def _unpack(
     await client.snapshots.remove(snapshotter=where, key=key)
 
 
-async def tag(client: Client, name: str, new_name: str) -> None:
+async def tag(client: Connection, name: str, new_name: str) -> None:
     """Give an image one more name. Raises NotFound."""
     target = (await client.images.get(name=name)).image.target
     await _name(client, new_name, {"mediaType": target.media_type, "digest": target.digest, "size": target.size})
 
 
-async def _name(client: Client, name: str, target: Descriptor) -> None:
+async def _name(client: Connection, name: str, target: Descriptor) -> None:
     image = images_pb2.Image(name=name, target=_descriptor(target))
     try:
         await client.images.create(image=image)
@@ -201,12 +191,12 @@ def _descriptor(of: Mapping[str, Any]) -> descriptor_pb2.Descriptor:
     return descriptor_pb2.Descriptor(media_type=of["mediaType"], digest=of["digest"], size=of["size"])
 
 
-async def content(client: Client, digest: str) -> bytes:
+async def content(client: Connection, digest: str) -> bytes:
     """A whole blob. Raises NotFound."""
     return b"".join([answer.data async for answer in client.content.read(digest=digest)])
 
 
-async def _manifest(client: Client, target: descriptor_pb2.Descriptor) -> tuple[list[Descriptor], Any]:
+async def _manifest(client: Connection, target: descriptor_pb2.Descriptor) -> tuple[list[Descriptor], Any]:
     """Return the descriptors from the target down to this machine's manifest, and that manifest."""
     here = {"mediaType": target.media_type, "digest": target.digest, "size": target.size}
     document = json.loads(await content(client, target.digest))
@@ -221,7 +211,7 @@ async def _manifest(client: Client, target: descriptor_pb2.Descriptor) -> tuple[
     raise NotFound(f"{target.digest} has no image for this machine")
 
 
-async def get(client: Client, name: str) -> Image:
+async def get(client: Connection, name: str) -> Image:
     """See Client.image."""
     name = full_name(name)
     target = (await client.images.get(name=name)).image.target
@@ -233,7 +223,7 @@ async def get(client: Client, name: str) -> Image:
     )
 
 
-async def export(client: Client, name: str) -> AsyncIterator[bytes]:
+async def export(client: Connection, name: str) -> AsyncIterator[bytes]:
     """See Client.export."""
     name = full_name(name)
     target = (await client.images.get(name=name)).image.target

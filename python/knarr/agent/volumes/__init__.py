@@ -22,11 +22,12 @@ from ..pods.podspec import subpath as wanted_subpath
 from ..pools import Pools
 from ..runtime import Device, Mount
 from . import measure, nested, propagation, subpath
-from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
+from .base import Budget, Context, File, Token, TokenSource, Volume
 from .claim import Claim
 from .csi.volume import CsiVolume
 from .disk_queue import WRITERS, DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
+from .errors import VolumeError
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
 from .nfs import Nfs

@@ -19,7 +19,8 @@ from pathlib import Path, PurePosixPath
 
 from knarr.kits import tree
 
-from .base import File, VolumeError
+from .base import File
+from .errors import VolumeError
 
 DATA = "..data"
 NAME_BYTES_MAX = 255

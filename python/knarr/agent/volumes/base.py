@@ -5,20 +5,15 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Hashable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from knarr._released import earlier_order
 
 from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
 from ..pools import Pools
-
-if TYPE_CHECKING:
-    from .csi.manager import CsiManager
-
-
-class VolumeError(Exception):
-    """A volume cannot be set up. The message is the last part of a FailedMount event."""
+from .csi.manager import CsiManager
+from .errors import VolumeError
 
 
 class File(NamedTuple):

@@ -14,8 +14,9 @@ from typing import Any
 
 from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
-from .base import Budget, Context, VolumeError
+from .base import Budget, Context
 from .csi.volume import CsiVolume
+from .errors import VolumeError
 from .host_path import HostPath
 from .measure import FilesystemUsage
 from .nfs import Nfs

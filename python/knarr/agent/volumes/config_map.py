@@ -8,7 +8,8 @@ from itertools import chain
 from typing import Any
 
 from ..pods.env import Sources, decode
-from .base import Budget, File, VolumeError, mode_of
+from .base import Budget, File, mode_of
+from .errors import VolumeError
 
 
 def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:

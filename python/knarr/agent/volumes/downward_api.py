@@ -7,7 +7,8 @@ from functools import partial
 from typing import Any
 
 from ..pods.env import ConfigError, Sources, field_value, resource_value
-from .base import Budget, File, VolumeError, mode_of
+from .base import Budget, File, mode_of
+from .errors import VolumeError
 
 
 def payload(

@@ -11,7 +11,8 @@ from knarr.kits.text.quantity import amount, quantity, whole
 
 from ..host import mounts
 from ..pods.resources import pod_limits
-from .base import Budget, Context, VolumeError
+from .base import Budget, Context
+from .errors import VolumeError
 from .ownership import own
 
 

@@ -11,7 +11,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ..host import mounts
-from .base import Budget, Context, VolumeError
+from .base import Budget, Context
+from .errors import VolumeError
 
 MOUNT_SECONDS = 120.0
 

@@ -12,7 +12,8 @@ from typing import Any
 from ..pods.env import Sources
 from ..pods.podspec import every_container
 from . import config_map, downward_api, secret
-from .base import Budget, Context, File, VolumeError
+from .base import Budget, Context, File
+from .errors import VolumeError
 
 TOKEN_SECONDS = 3600
 

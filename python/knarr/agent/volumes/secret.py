@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..pods.env import Sources
-from .base import Budget, File, VolumeError
+from .base import Budget, File
 from .config_map import choose
+from .errors import VolumeError
 
 
 def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:

@@ -15,7 +15,7 @@ from pathlib import Path, PurePosixPath
 from knarr.kits import tree
 
 from ..host import mounts
-from .base import VolumeError
+from .errors import VolumeError
 
 STEPS_MAX = 512
 """Components of a subPath, including those of the links on the way. This also ends a loop of links."""

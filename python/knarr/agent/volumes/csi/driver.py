@@ -10,24 +10,9 @@ from typing import Any
 from knarr.kits.shares import FairSlots
 
 from ...pools import slots
-from ..base import VolumeError
 
 CALL_SECONDS = 120.0
 CALLS_SHARE = 32
-_UNCERTAIN = ("Cancelled", "DeadlineExceeded", "Unavailable", "ResourceExhausted", "Aborted")
-
-
-class DriverError(VolumeError):
-    """A failed call. code: its gRPC status, such as NotFound."""
-
-    def __init__(self, code: str, details: str) -> None:
-        super().__init__(f"rpc error: code = {code} desc = {details}")
-        self.code = code
-
-    @property
-    def is_final(self) -> bool:
-        """Whether the call has certainly failed. Otherwise the driver may have done the work, or still be doing it."""
-        return self.code not in _UNCERTAIN
 
 
 async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: float = CALL_SECONDS) -> dict[str, Any]:

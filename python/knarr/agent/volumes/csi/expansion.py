@@ -17,8 +17,8 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.kits.text.quantity import amount, whole
 
 from ...pods.observed import timestamp
-from ..base import Context, VolumeError
-from .driver import DriverError
+from ..base import Context
+from ..errors import DriverError, VolumeError
 from .manager import CsiManager
 
 NOT_REQUIRED = "volume.kubernetes.io/node-expansion-not-required"

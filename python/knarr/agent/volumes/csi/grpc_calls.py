@@ -14,8 +14,8 @@ from google.protobuf.message_factory import GetMessageClass
 from knarr.kits import tree
 from knarr.kits.grpc import Service, code_name, unix_channel
 
+from ..errors import DriverError
 from ._messages import csi_pb2, plugin_registration_pb2
-from .driver import DriverError
 
 _SERVICES = (
     csi_pb2.DESCRIPTOR.services_by_name["Node"],

@@ -25,10 +25,10 @@ from knarr.kits.tasks import Latch, TaskSet, report_healthy
 from knarr.kits.text.csi_names import attachment_name, unique_name
 
 from ...host import mounts
-from ..base import VolumeError
 from ..disk_queue import in_disk_thread
+from ..errors import DriverError, VolumeError
 from . import records
-from .driver import Driver, DriverError
+from .driver import Driver
 from .node_info import NODE_IDS, announce
 from .records import Record
 from .registry import Registry

@@ -13,7 +13,7 @@ from knarr.client import NotFound
 from knarr.client.protocol import Client
 from knarr.client.resources import CSI_NODES, NODES
 
-from ..base import VolumeError
+from ..errors import VolumeError
 from .driver import Driver
 
 NODE_IDS = "csi.volume.kubernetes.io/nodeid"

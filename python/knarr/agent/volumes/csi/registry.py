@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 from knarr.client import ApiError
 from knarr.kits.tasks import Backoff, TaskSet
 
-from ..base import VolumeError
-from .driver import Driver, DriverError, call
+from ..errors import DriverError, VolumeError
+from .driver import Driver, call
 
 log = logging.getLogger(__name__)
 

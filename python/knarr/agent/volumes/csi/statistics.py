@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from .driver import Driver, DriverError, call
+from ..errors import DriverError
+from .driver import Driver, call
 from .records import Record
 
 log = logging.getLogger(__name__)

@@ -18,7 +18,8 @@ from knarr.kits.text.csi_names import digest
 
 from ...host import mounts
 from ...pods.observed import timestamp
-from ..base import Budget, Context, VolumeError
+from ..base import Budget, Context
+from ..errors import VolumeError
 from ..ownership import own_persistent
 from . import records, statistics
 from .expansion import Expansion
