@@ -4,6 +4,7 @@ disks are the machine's, the thresholds are set so that they are met."""
 from __future__ import annotations
 
 import copy
+import json
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
@@ -55,6 +56,14 @@ async def test_resources_change_in_place_and_are_measured(node: TestNode) -> Non
     lines = answer.body.decode().splitlines()
     for name in ("container_memory_cache", "container_cpu_cfs_periods_total", "container_network_receive_bytes_total"):
         assert any(line.startswith(name) and 'pod="p"' in line for line in lines), name
+
+    async def pod_cpu_ns() -> int:
+        summary = json.loads((await node.agent.handlers.handle("GET", "/stats/summary", {})).body)
+        return summary["pods"][0]["cpu"]["usageCoreNanoSeconds"]
+
+    before = await pod_cpu_ns()
+    await node.agent.runtime.stop_container(container, 0)
+    assert await pod_cpu_ns() >= before > 0, "the pod's counter outlasts its containers"
 
 
 async def test_pods_go_for_the_disk_they_use(node: TestNode) -> None:

@@ -35,7 +35,7 @@ USAGE = PodUsage(
     interfaces(NET),
     sandbox_image="pause:1",
 )
-NODE = NodeUsage("n", 10 * SECOND, SECOND, 2, 20 * SECOND, 1000, 600, 50, 20, 5, 100, 500)
+NODE = NodeUsage("n", 10 * SECOND, SECOND, 2, 20 * SECOND, 1000, 600, 50, 20, 5, 100, 500, 900, 7)
 
 
 def test_resource_metrics_are_those_of_metrics_server() -> None:
@@ -100,3 +100,12 @@ async def test_hollow_containers_use_what_their_pod_s_annotations_say(monkeypatc
         seen.append(stats.cpu_ns)
     assert seen == [SECOND // 100, SECOND // 100 + 20 * SECOND, SECOND // 100 + 25 * SECOND, SECOND // 50 + 25 * SECOND]
     assert stats.working_set == 8 << 20
+
+
+def test_the_nodes_summary_has_its_page_cache_and_its_current_cpu_usage() -> None:
+    node = metrics.summary(NODE, [])["node"]
+    assert (node["memory"]["usageBytes"], node["memory"]["workingSetBytes"], node["cpu"]["usageNanoCores"]) == (
+        900,
+        600,
+        7,
+    )

@@ -210,6 +210,12 @@ class Cgroups:
         counts = _counts(directory / "memory.stat")
         return max(used - counts.get("inactive_file" if self.unified else "total_inactive_file", 0), 0)
 
+    def cpu_ns(self, path: str) -> int:
+        """The group's CPU time, including that of removed children; 0 if it is unknown."""
+        if self.unified:
+            return _counts(self._directory("cpu", path) / "cpu.stat").get("usage_usec", 0) * 1000
+        return _number(self._directory("cpuacct", path) / "cpuacct.usage")
+
     def accounts(self, path: str) -> Accounts:
         """A container's counters; 0 if the kernel does not provide one. path: POD/ID."""
         path = self._container(path)

@@ -9,6 +9,7 @@ Source: Kubernetes, pkg/kubelet/cm/node_container_manager_linux.go.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -37,12 +38,17 @@ class Machine:
     pids: int
     pids_max: int
     memory_rss: int = 0  # anonymous memory
+    memory_used: int = 0  # with the page cache
+    cpu_ns: int = 0  # the CPU time since the boot
+    measured_at: float = 0.0  # monotonic seconds
+    nano_cores: int = 0  # the CPU usage since the previous measurement
 
 
-def measure(folder: Path) -> Machine:
+def measure(folder: Path, previous: Machine | None = None) -> Machine:
     """Measure the machine, and the disk that contains `folder`."""
     meminfo = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
     disk = os.statvfs(folder)
+    now, cpu_ns = time.monotonic(), read_cpu_ns()
     return Machine(
         cpus=os.cpu_count() or 1,
         memory=int(meminfo["MemTotal"].split()[0]) << 10,
@@ -52,7 +58,23 @@ def measure(folder: Path) -> Machine:
         pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
         pids_max=min(int(path.read_text()) for path in PID_LIMITS if path.exists()),
         memory_rss=int(meminfo["AnonPages"].split()[0]) << 10,
+        memory_used=(int(meminfo["MemTotal"].split()[0]) - int(meminfo["MemFree"].split()[0])) << 10,
+        cpu_ns=cpu_ns,
+        measured_at=now,
+        nano_cores=0 if previous is None else _nano_cores(previous, cpu_ns, now),
     )
+
+
+def _nano_cores(previous: Machine, cpu_ns: int, now: float) -> int:
+    seconds = now - previous.measured_at  # The kernel counts in ticks, which are too coarse for short intervals.
+    return int((cpu_ns - previous.cpu_ns) / seconds) if seconds >= 1 else previous.nano_cores
+
+
+def read_cpu_ns() -> int:
+    """Return the CPU time that the machine has used since its boot."""
+    with open("/proc/stat") as file:
+        user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, file.readline().split()[1:9])
+    return (user + nice + system + irq + softirq + steal) * 10**9 // os.sysconf("SC_CLK_TCK")
 
 
 @cache

@@ -252,7 +252,7 @@ class NodeStatus:
 
     async def _status(self, heartbeat: bool) -> dict[str, Any]:
         config = self._config
-        self.machine = measure(config.data_dir)
+        self.machine = measure(config.data_dir, self.machine)
         not_ready = self._network_problem()
         images: list[Image] = []
         info = RuntimeInfo("unknown", "unknown", ready=False)

@@ -35,7 +35,7 @@ from ..host import disk_io
 from ..host.cgroups import Cgroups
 from ..local_volumes import LocalVolumes
 from ..log_store.search import CONTENT_TYPE, TooManySearches
-from ..node.machine import Machine
+from ..node.machine import Machine, read_cpu_ns
 from ..pods.container_start import log_path
 from ..pods.podspec import AGENT, NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
@@ -332,9 +332,9 @@ class Handlers:
             used = [(c, by_id[i]) for i, c in view.containers.items() if i in by_id]
             usage = PodUsage(view.pod, used, ready.id if ready else "", cgroup(view.pod, self._facts()))
             found.append(replace(usage, sandbox_image=self.sandbox_image))
-        if not details or self.cgroups is None:
+        if self.cgroups is None:
             return found
-        return await asyncio.to_thread(_with_details, self.cgroups, found)
+        return await asyncio.to_thread(_add_cgroup_counters, self.cgroups, found, details)
 
     def _node(self, pods: Sequence[PodUsage]) -> NodeUsage:
         """A hollow node uses what its pods do: others share the machine."""
@@ -344,7 +344,7 @@ class Handlers:
             at=time.time_ns(),
             started_at=int(self._started * 1e9),
             cpus=machine.cpus,
-            cpu_ns=int(node_cpu_seconds() * 1e9) if facts.real else sum(pod.cpu_ns for pod in pods),
+            cpu_ns=read_cpu_ns() if facts.real else sum(pod.cpu_ns for pod in pods),
             memory=machine.memory,
             working_set=machine.memory - machine.memory_available if facts.real else sum(p.working_set for p in pods),
             disk=machine.disk,
@@ -352,10 +352,15 @@ class Handlers:
             pids=machine.pids,
             pids_max=machine.pids_max,
             rss=machine.memory_rss if facts.real else sum(pod.rss for pod in pods),
+            memory_used=machine.memory_used if facts.real else sum(pod.working_set for pod in pods),
+            nano_cores=machine.nano_cores if facts.real else sum(pod.nano_cores for pod in pods),
         )
 
 
-def _with_details(cgroups: Cgroups, pods: Sequence[PodUsage]) -> list[PodUsage]:
+def _add_cgroup_counters(cgroups: Cgroups, pods: list[PodUsage], details: bool) -> list[PodUsage]:
+    pods = [replace(pod, cgroup_cpu_ns=cgroups.cpu_ns(pod.cgroup), cgroup_read_at=time.time_ns()) for pod in pods]
+    if not details:
+        return pods
     return [
         replace(
             pod,
@@ -373,16 +378,6 @@ def _status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     status = pod.get("status") or {}
     lists = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     return next((entry for field in lists for entry in status.get(field) or () if entry["name"] == name), {})
-
-
-def node_cpu_seconds() -> float:
-    """CPU time the machine has used since it started: user, nice, system, irq, softirq, steal."""
-    import os
-
-    with open("/proc/stat") as file:
-        fields = [int(word) for word in file.readline().split()[1:9]]
-    used = sum(fields) - fields[3] - fields[4]
-    return used / os.sysconf("SC_CLK_TCK")
 
 
 def _text(code: int, text: str) -> Whole:

@@ -39,6 +39,8 @@ class PodUsage:
     interfaces: Sequence[Interface] = ()  # Pods in the host's network have none.
     volumes: Sequence[Mapping[str, Any]] = ()  # entries of the stats summary
     sandbox_image: str = ""
+    cgroup_cpu_ns: int = 0  # Unlike the sum of the containers, it does not fall when one restarts.
+    cgroup_read_at: int = 0
 
     @property
     def labels(self) -> dict[str, str]:
@@ -47,7 +49,11 @@ class PodUsage:
 
     @property
     def cpu_ns(self) -> int:
-        return sum(stats.cpu_ns for _, stats in self.containers)
+        return self.cgroup_cpu_ns or sum(stats.cpu_ns for _, stats in self.containers)
+
+    @property
+    def nano_cores(self) -> int:
+        return sum(stats.nano_cores for _, stats in self.containers)
 
     @property
     def working_set(self) -> int:
@@ -59,7 +65,7 @@ class PodUsage:
 
     @property
     def at(self) -> int:
-        return max((stats.at for _, stats in self.containers), default=0)
+        return self.cgroup_read_at or max((stats.at for _, stats in self.containers), default=0)
 
 
 @dataclass(frozen=True)
@@ -78,6 +84,8 @@ class NodeUsage:
     pids: int
     pids_max: int
     rss: int
+    memory_used: int
+    nano_cores: int
 
 
 def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
@@ -144,22 +152,8 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
             at = stats.at
             seconds = stats.cpu_ns / 1e9
             total = {**labels, "cpu": "total"}
-            add(
-                "container_cpu_usage_seconds_total",
-                "counter",
-                "Cumulative cpu time consumed in seconds",
-                total,
-                seconds,
-                at,
-            )
-            add(
-                "container_memory_working_set_bytes",
-                "gauge",
-                "Current working set in bytes",
-                labels,
-                stats.working_set,
-                at,
-            )
+            add("container_cpu_usage_seconds_total", "counter", "Cumulative CPU time in seconds", total, seconds, at)
+            add("container_memory_working_set_bytes", "gauge", "Working set in bytes", labels, stats.working_set, at)
             add("container_memory_rss", "gauge", "Size of RSS in bytes", labels, stats.rss, at)
             add("container_fs_usage_bytes", "gauge", "Bytes of the writable layer", labels, stats.writable, at)
             start = container.started_at / 1e9
@@ -240,11 +234,11 @@ def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
         "node": {
             "nodeName": node.name,
             "startTime": timestamp(node.started_at),
-            "cpu": {"time": now, "usageCoreNanoSeconds": node.cpu_ns},
+            "cpu": {"time": now, "usageNanoCores": node.nano_cores, "usageCoreNanoSeconds": node.cpu_ns},
             "memory": {
                 "time": now,
                 "availableBytes": node.memory - node.working_set,
-                "usageBytes": node.working_set,
+                "usageBytes": max(node.memory_used, node.working_set),
                 "workingSetBytes": node.working_set,
                 "rssBytes": node.rss,
             },
@@ -266,11 +260,7 @@ def _pod_summary(pod: PodUsage) -> dict[str, Any]:
         "podRef": {k: metadata[k] for k in ("name", "namespace", "uid")},
         "startTime": (pod.pod.get("status") or {}).get("startTime"),
         "containers": [_container_summary(c, s) for c, s in pod.containers],
-        "cpu": {
-            "time": at,
-            "usageNanoCores": sum(s.nano_cores for _, s in pod.containers),
-            "usageCoreNanoSeconds": pod.cpu_ns,
-        },
+        "cpu": {"time": at, "usageNanoCores": pod.nano_cores, "usageCoreNanoSeconds": pod.cpu_ns},
         "memory": {"time": at, "workingSetBytes": pod.working_set, "rssBytes": pod.rss},
         "ephemeral-storage": {"time": at, "usedBytes": sum(s.writable for _, s in pod.containers)},
     }
