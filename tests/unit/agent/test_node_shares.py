@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.pods import limits
 from knarr.agent.pods.container_start import log_path
-from knarr.agent.pods.env import ConfigError, Sources, environment
+from knarr.agent.pods.env import ConfigError, Sources, environment, linked_fields, service_variables
 from knarr.agent.pods.probe_requests import RESPONSE_BYTES_MAX, http_get
 from knarr.agent.pods.probes import Target, run_probe
 from knarr.agent.pods.resources import pod_total
@@ -332,3 +332,10 @@ async def test_the_root_ca_is_read_when_the_namespace_has_no_watches_left(node) 
 async def test_a_probe_with_a_huge_command_is_not_run() -> None:
     with pytest.raises(ValueError, match="larger than 256 KiB"):
         await run_probe(AsyncMock(), {"exec": {"command": ["x" * 300_000]}}, Target("id", "", {}))
+
+
+def test_a_long_list_of_ports_is_kept_compressed_and_gives_the_same_variables() -> None:
+    metadata = dict.fromkeys(("namespace", "name", "uid", "resourceVersion"), "x")
+    service = {"metadata": metadata, "spec": {"clusterIP": "10.0.0.1", "ports": [{"port": n} for n in range(1, 99)]}}
+    kept = linked_fields(service)
+    assert isinstance(kept["spec"]["ports"], bytes) and service_variables([kept]) == service_variables([service])

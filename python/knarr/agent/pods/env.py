@@ -5,8 +5,10 @@ Source: Kubernetes 1.34, pkg/kubelet/kubelet_pods.go (makeEnvironmentVariables),
 
 from __future__ import annotations
 
+import json
 import math
 import re
+import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
@@ -138,15 +140,20 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     return str(math.ceil(value / divisor))
 
 
+PLAIN_PORTS_MAX = 16
+"""Longer lists of ports are kept compressed."""
 LINKED_FIELDS = ("spec.clusterIP", "spec.ports")
 
 
 def linked_fields(service: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a Service that its variables need. A cluster may have thousands."""
     metadata, spec = service["metadata"], service["spec"]
+    ports = spec.get("ports") or []
+    if len(ports) > PLAIN_PORTS_MAX:
+        ports = zlib.compress(json.dumps(ports).encode(), 1)
     return {
         "metadata": {key: metadata[key] for key in ("namespace", "name", "uid", "resourceVersion")},
-        "spec": {"clusterIP": spec.get("clusterIP"), "ports": spec.get("ports")},
+        "spec": {"clusterIP": spec.get("clusterIP"), "ports": ports},
     }
 
 
@@ -158,6 +165,8 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
         address, ports = spec.get("clusterIP"), spec.get("ports") or []
         if address in (None, "", "None") or not ports:
             continue
+        if isinstance(ports, bytes):
+            ports = json.loads(zlib.decompress(ports))
         name = service["metadata"]["name"].upper().replace("-", "_")
         host = f"[{address}]" if ":" in address else address
         made[f"{name}_SERVICE_HOST"] = address
