@@ -114,6 +114,15 @@ class Decision:
     wake_at: float = math.inf  # Unix time
 
 
+@dataclass
+class _Plan:
+    """A Decision that is being built."""
+
+    actions: list[Action]
+    waiting: dict[str, Failure]
+    wake_at: float
+
+
 def grace_seconds(pod: Mapping[str, Any]) -> int:
     """The grace period for the end of the pod."""
     metadata = pod["metadata"]
@@ -190,23 +199,16 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
         return Decision(tuple(StopSandbox(s.id) for s in stale), wake_at=wake)
     if not usable:
         return _new_sandbox(pod, observed, now, wake)
-    actions: list[Action] = list(_prune(observed))
-    waiting: dict[str, Failure] = {}
-    initialized, init_actions, wake_init, waits = _init(pod, observed, now)
-    actions += init_actions
-    waiting |= waits
-    wake = min(wake, wake_init)
+    plan = _Plan(_prune(observed), {}, wake)
+    initialized = _init(pod, observed, now, plan)
     if not initialized and _failed_init(pod, observed):
-        return Decision((*_prune(observed), *_end(pod, observed).actions), waiting, wake)
+        return Decision((*_prune(observed), *_end(pod, observed).actions), plan.waiting, plan.wake_at)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
         if observed.newest(container["name"]) is None and not observed.beyond_limit:
-            more, at, wait = _start(pod, container, observed, now)
-            actions += more
-            wake = min(wake, at)
-            waiting |= wait
+            _start(pod, container, observed, now, plan)
     if not initialized:
-        return Decision(tuple(actions), waiting, wake)
+        return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
     kept = 0
     held = False
     for container in spec["containers"]:
@@ -217,25 +219,19 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
             kept += 1
             held = held or current.id in observed.hooks
             if kill is not None:
-                actions.append(kill)
+                plan.actions.append(kill)
             continue
         if should_restart(pod, container, current) or name in observed.restarting:
             kept += 1
             if held:
                 continue
-            more, at, wait = _start(pod, container, observed, now)
-            actions += more
-            wake = min(wake, at)
-            waiting |= wait
+            starts = _start(pod, container, observed, now, plan)
             # Later containers may rely on the postStart hook having finished.
-            held = bool(more) and bool((container.get("lifecycle") or {}).get("postStart"))
+            held = starts and bool((container.get("lifecycle") or {}).get("postStart"))
     if kept == 0:
         # All containers are done, so sidecars and the sandbox are not needed any more.
-        end = _end(pod, observed)
-        return Decision(
-            (*(a for a in actions if isinstance(a, RemoveContainer | RemoveSandbox)), *end.actions), {}, wake
-        )
-    return Decision(tuple(actions), waiting, wake)
+        return Decision((*_prune(observed), *_end(pod, observed).actions), {}, plan.wake_at)
+    return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
 
 
 def _new_sandbox(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) -> Decision:
@@ -260,14 +256,9 @@ def _inside(sandbox: Sandbox, container: Container) -> bool:
     return container.sandbox_id in ("", sandbox.id)
 
 
-def _init(
-    pod: Mapping[str, Any], observed: Observed, now: float
-) -> tuple[bool, list[Action], float, dict[str, Failure]]:
-    """(whether the main containers may start, actions, wake, waiting) for the init containers, in order."""
+def _init(pod: Mapping[str, Any], observed: Observed, now: float, plan: _Plan) -> bool:
+    """Plan the init containers in order. Returns whether the main containers may start."""
     spec = pod["spec"]
-    actions: list[Action] = []
-    waiting: dict[str, Failure] = {}
-    wake = math.inf
     main_began = any(
         (c := observed.newest(m["name"])) is not None and _inside(observed.sandboxes[0], c) for m in spec["containers"]
     )
@@ -280,31 +271,28 @@ def _init(
             if running and current is not None:
                 kill = _why_kill(pod, container, current, observed)
                 if kill is not None:
-                    actions.append(kill)
+                    plan.actions.append(kill)
                 probe = observed.probes.get(current.id)
                 started = probe.started if probe is not None else "startupProbe" not in container
                 if (started and current.id not in observed.hooks) or main_began:
                     continue
-                return False, actions, wake, waiting
-            more, at, wait = _start(pod, container, observed, now)
-            actions += more
-            wake = min(wake, at)
-            waiting |= wait
+                return False
+            _start(pod, container, observed, now, plan)
             if main_began:
                 continue
-            return False, actions, wake, waiting
+            return False
         if main_began:
             continue
         if running:
-            return False, actions, wake, waiting
+            return False
         has_exited = fresh and current is not None and current.state is ContainerState.EXITED
         if has_exited and not has_init_failed(pod, name, observed):
             continue
         if fresh and current is not None and not should_restart_init(pod, current):
-            return False, actions, wake, waiting
-        more, at, wait = _start(pod, container, observed, now)
-        return False, [*actions, *more], min(wake, at), waiting | wait
-    return True, actions, wake, waiting
+            return False
+        _start(pod, container, observed, now, plan)
+        return False
+    return True
 
 
 def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
@@ -345,20 +333,20 @@ def _why_kill(
     return KillContainer(current.id, name, grace, message, reason)
 
 
-def _start(
-    pod: Mapping[str, Any], container: Mapping[str, Any], observed: Observed, now: float
-) -> tuple[list[Action], float, dict[str, Failure]]:
-    """Start it now, or return until when it waits."""
+def _start(pod: Mapping[str, Any], container: Mapping[str, Any], observed: Observed, now: float, plan: _Plan) -> bool:
+    """Add the container's start to the plan, or its wait. Returns whether it starts now."""
     name, metadata = container["name"], pod["metadata"]
     if not observed.volumes_ready:
         # Sandbox and volumes are created concurrently; a container needs both.
-        return [], math.inf, {}
+        return False
     failure = observed.failures.get(name)
     if failure is not None and now < failure.retry_at:
-        return [], failure.retry_at, {}
+        plan.wake_at = min(plan.wake_at, failure.retry_at)
+        return False
     newest = observed.newest(name)
     if newest is None:
-        return [StartContainer(name, next_restart_count(pod, name))], math.inf, {}
+        plan.actions.append(StartContainer(name, next_restart_count(pod, name)))
+        return True
     held = observed.backoffs.get(name)
     finished = newest.finished_at / 1e9 if newest.finished_at else now
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:
@@ -367,10 +355,13 @@ def _start(
         where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
         text = f"back-off {duration(int(held.delay))} restarting failed container={name} pod={where}"
         until = finished + held.delay
-        return [], until, {name: Failure("CrashLoopBackOff", text, until)}
+        plan.waiting[name] = Failure("CrashLoopBackOff", text, until)
+        plan.wake_at = min(plan.wake_at, until)
+        return False
     else:
         backoff = CrashBackoff(min(held.delay * 2, CRASH_BACKOFF_LAST), now)
-    return [StartContainer(name, restart_count(newest) + 1, backoff)], math.inf, {}
+    plan.actions.append(StartContainer(name, restart_count(newest) + 1, backoff))
+    return True
 
 
 def _prune(observed: Observed) -> list[Action]:
