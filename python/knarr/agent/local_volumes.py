@@ -134,7 +134,7 @@ class LocalVolumes:
             try:
                 self._save(path, details)
             except OSError as error:  # a full disk must not keep a pod from the data that it has
-                log.warning("could not record a volume: name=%s error=%s", name, error)
+                log.warning("could not record a volume", extra={"volume": name, "error": error})
             return path
 
     def remove(self, name: str) -> None:

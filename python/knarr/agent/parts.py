@@ -259,7 +259,7 @@ async def _start_containerd(config: AgentConfig, stack: AsyncExitStack) -> Conta
     try:
         await asyncio.to_thread(netns.share)
     except OSError as error:
-        log.warning("could not share the folder of network namespaces with `ip netns`: error=%s", error)
+        log.warning("could not share the folder of network namespaces with `ip netns`", extra={"error": error})
     containerd = Containerd(config)
     await containerd.start()
     stack.push_async_callback(containerd.stop)

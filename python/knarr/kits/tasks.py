@@ -48,7 +48,7 @@ class TaskSet:
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("task failed: task=%s error=%r", task.get_name(), error, exc_info=error)
+            log.error("task failed", extra={"task": task.get_name(), "error": repr(error)}, exc_info=error)
 
     async def close(self) -> None:
         tasks = [task for task in self._tasks if task is not asyncio.current_task()]
@@ -183,7 +183,7 @@ async def supervise(
                 if _is_cancelling():
                     raise
                 reason = describe_error(error)
-                log.error("task failed: task=%s error=%s", name, reason, exc_info=reason != last_reason)
+                log.error("task failed", extra={"task": name, "error": reason}, exc_info=reason != last_reason)
             task.report(last_reason := reason)
             lasted = loop.time() - began
             if lasted > STABLE_SECONDS:

@@ -295,7 +295,7 @@ def _write(path: Path, value: str, required: bool = False) -> None:
     except OSError as error:
         if required:
             raise OSError(f"could not set {path} to {value}: {error.strerror}") from None
-        log.debug("could not write a cgroup setting: path=%s value=%s error=%s", path, value, error)
+        log.debug("could not write a cgroup setting", extra={"path": path, "value": value, "error": error})
 
 
 def _kill(group: Path) -> None:
@@ -322,4 +322,4 @@ def _remove(group: Path, kill: bool) -> None:
             return
         except OSError:
             time.sleep(0.002 * (1 << attempt))
-    log.debug("cgroup is still in use: path=%s", group)
+    log.debug("cgroup is still in use", extra={"path": group})

@@ -74,7 +74,7 @@ def make(config: AgentConfig) -> None:
     # Our own DaemonSets may have left their sockets there before a reboot.
     kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
     if not all(map(is_free, (*kubelet, LINKS))) or RECORD.exists():
-        log.warning("host paths left alone: another kubelet has %s, %s or %s", KUBELET, LINKS, RECORD)
+        log.warning("host paths left alone: another kubelet has one", extra={"paths": f"{KUBELET},{LINKS},{RECORD}"})
         return
     foreign = [place for place in PLACES if not is_free(place) or mounts.mount_points(place)]
     FOREIGN.write_text("".join(f"{place}\n" for place in foreign))
@@ -85,7 +85,7 @@ def make(config: AgentConfig) -> None:
         _share(KUBELET)
     for place, folder in wanted(config).items():
         if place in foreign:
-            log.warning("host path left alone, it is somebody else's: path=%s", place)
+            log.warning("host path left alone, it is somebody else's", extra={"path": place})
             continue
         place.mkdir(parents=True, exist_ok=True)
         folder.mkdir(parents=True, exist_ok=True)

@@ -70,7 +70,7 @@ def read(path: Path) -> dict[str, Registry]:
     except FileError as error:
         raise AgentError(f"{path}, {error}", hint) from None
     for doubt in doubts:
-        log.warning("a part of a file has no effect: path=%s reason=%s", path, doubt)
+        log.warning("a part of a file has no effect", extra={"path": path, "reason": doubt})
     return found
 
 
@@ -195,7 +195,7 @@ class Registries:
         try:
             self.load()
         except (AgentError, OSError) as error:
-            log.warning("registries not read: error=%s", error)
+            log.warning("registries not read", extra={"error": error})
 
     def login(self, registry: str) -> dict[str, str] | None:
         return self._known.get(registry, Registry()).login

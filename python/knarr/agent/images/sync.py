@@ -84,7 +84,7 @@ def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
             name, digest, size, nodes = Entry(**json.loads(text))
             found.append(Entry(str(name), str(digest), int(size), tuple(nodes)))
         except (ValueError, TypeError) as error:
-            log.warning("ignoring an invalid entry of the image list: key=%s error=%s", key, error)
+            log.warning("ignoring an invalid entry of the image list", extra={"key": key, "error": error})
     return found
 
 
@@ -242,10 +242,10 @@ class LoadedImages:
             try:
                 if name in present:
                     await self._store.remove(name)
-                    log.info("image removed: name=%s", name)
+                    log.info("image removed", extra={"image": name})
                 del known[name]
             except AgentError as error:
-                log.warning("could not remove an image: name=%s error=%s", name, error.message)
+                log.warning("could not remove an image", extra={"image": name, "error": error.message})
         return known.keys().isdisjoint(names)
 
     async def _record(self, known: Known, here: Mapping[str, str]) -> None:
@@ -255,7 +255,7 @@ class LoadedImages:
 
     def _failed(self, entry: Entry, error: str) -> None:
         if entry.is_for(self._node):
-            log.warning("could not get an image of the cluster: name=%s error=%s", entry.name, error)
+            log.warning("could not get an image of the cluster", extra={"image": entry.name, "error": error})
             self._transfers.failed(entry.name, error)
 
     async def _has(self, entry: Entry, present: Mapping[str, str], known: Known) -> bool:
@@ -291,7 +291,7 @@ class LoadedImages:
                     continue
                 self._transfers.step = "unpacking"
                 await self._store.load(scratch)
-                log.info("image fetched: name=%s node=%s", entry.name, peer)
+                log.info("image fetched", extra={"image": entry.name, "node": peer})
                 return name
         finally:
             scratch.unlink(missing_ok=True)

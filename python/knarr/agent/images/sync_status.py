@@ -80,7 +80,7 @@ class TransferReporter:
                 await self._client.patch(NODES, self._node, {"metadata": {"annotations": {ANNOTATION: text}}})
                 published = text
             except ApiError as error:
-                log.info("could not report image transfers: error=%s", error)
+                log.info("could not report image transfers", extra={"error": error})
 
     def _text(self) -> str | None:
         transfers = {name: Transfer(error=error) for name, error in self._errors.items()}

@@ -163,7 +163,7 @@ class Housekeeper:
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
             worker.evict(signal, pressure.message(signal, self._thresholds, seen, victims[0]), disruption=True)
             return
-        log.warning("no pod to evict: resource=%s", name)
+        log.warning("no pod to evict", extra={"resource": name})
         for namespace, _ in excess.most_common(1):
             text = f"No pod can be evicted to reclaim {name}. The namespace {namespace} uses the most"
             self._recorder.node("Warning", "NoPodToEvict", text)
@@ -192,9 +192,9 @@ class Housekeeper:
             try:
                 await self._runtime.remove_image(image.id)
             except RuntimeCallError as error:  # for example, a container outside the cluster uses it
-                log.warning("could not remove an unused image: name=%s error=%s", name, error)
+                log.warning("could not remove an unused image", extra={"image": name, "error": error})
                 continue
-            log.info("unused image removed: name=%s bytes=%d", name, image.size)
+            log.info("unused image removed", extra={"image": name, "bytes": image.size})
             removed.append(image)
         freed = sum(image.size for image in removed)
         if freed < wanted < math.inf:

@@ -90,7 +90,7 @@ class Heartbeat:
                 except (NotFound, Conflict, AlreadyExists):  # somebody else has changed it
                     self._lease, pause = None, 0.2
                 except ApiError as error:
-                    log.warning("could not renew the lease: error=%s", error)
+                    log.warning("could not renew the lease", extra={"error": error})
                     failures, pause = failures + 1, RETRY_SECONDS
                     if failures >= FAILURES_MAX:
                         self._problem = f"could not renew the lease: {error}"
@@ -99,7 +99,7 @@ class Heartbeat:
     async def _round(self, client: HttpClient) -> float:
         """Renew the Lease, and return the seconds until the next renewal."""
         if (stalled := time.monotonic() - self._progress_at) > STALL_SECONDS:
-            log.error("the agent makes no progress, so its lease is not renewed: seconds=%d", stalled)
+            log.error("the agent makes no progress, so its lease is not renewed", extra={"seconds": int(stalled)})
             return RETRY_SECONDS
         if uid := self._node_uid():
             async with self.exclusively():

@@ -47,7 +47,7 @@ def remove(config: AgentConfig) -> None:
         try:
             masquerade.remove(config.bridge)
         except NftError as error:
-            log.warning("could not remove a table: name=%s error=%s", config.bridge, error)
+            log.warning("could not remove a table", extra={"table": config.bridge, "error": error})
         remove_results(config.bridge)
         for family in ("iptables", "ip6tables"):
             remove_rules(family, config.bridge)
@@ -66,7 +66,7 @@ def remove_bridge(name: str) -> bool:
         return False
     done = run("ip", "link", "delete", name)
     if done.returncode != 0:
-        log.warning("could not remove a bridge: name=%s error=%s", name, done.stderr.strip())
+        log.warning("could not remove a bridge", extra={"bridge": name, "error": done.stderr.strip()})
     return done.returncode == 0
 
 
@@ -93,7 +93,9 @@ def remove_rules(command: str, network: str) -> None:
     for arguments in removals(saved.stdout, network):
         done = run(command, "-w", "-t", "nat", *arguments)
         if done.returncode != 0:
-            log.warning("could not remove a rule: arguments=%s error=%s", " ".join(arguments), done.stderr.strip())
+            log.warning(
+                "could not remove a rule", extra={"arguments": " ".join(arguments), "error": done.stderr.strip()}
+            )
     family = "ip" if command == "iptables" else "ip6"
     chains = run("nft", "--json", "list", "table", family, "nat")
     if chains.returncode != 0:

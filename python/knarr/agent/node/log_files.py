@@ -67,4 +67,4 @@ class LogFiles:
                 await asyncio.to_thread(rotate, path, self.config.log_max_files, time.time())
             await self.runtime.reopen_log(container.id)
         except (OSError, RuntimeCallError) as error:
-            log.warning("could not rotate a log: path=%s error=%s", path, error)
+            log.warning("could not rotate a log", extra={"path": path, "error": error})

@@ -41,7 +41,7 @@ def end(config: AgentConfig, node: str) -> None:
     try:
         remove_lost(node)
     except RuntimeCallError as error:
-        log.warning("could not remove containers from Docker: error=%s", error)
+        log.warning("could not remove containers from Docker", extra={"error": error})
     Cgroups.detect().remove_node(node)
     for name in pods_namespaces(config.bridge):
         ip("netns", "delete", name, tolerate="No such file")
@@ -53,7 +53,7 @@ def end(config: AgentConfig, node: str) -> None:
     try:
         tree.remove(config.data_dir / "agent")
     except OSError as error:
-        log.warning("could not remove the agent's directory: error=%s", error)
+        log.warning("could not remove the agent's directory", extra={"error": error})
 
 
 def pods_namespaces(bridge: str) -> set[str]:

@@ -50,7 +50,7 @@ class OrphanRemover:
             await end_sandboxes(self.runtime, labels, partial(self.logs.finish_pod, uid))
             await self.remove_files(uid)
         except RuntimeCallError as error:
-            log.warning("could not remove an orphaned pod: uid=%s error=%s", uid, error)
+            log.warning("could not remove an orphaned pod", extra={"uid": uid, "error": error})
         finally:
             self._removing.discard(uid)
 
@@ -68,7 +68,7 @@ class OrphanRemover:
                     path = parent_path(facts.instance, qos, uid, facts.cgroup_driver)
                     await asyncio.to_thread(self.cgroups.remove, path, True)
         except OSError as error:
-            log.warning("could not remove a pod's directory or cgroup: uid=%s error=%s", uid, error)
+            log.warning("could not remove a pod's directory or cgroup", extra={"uid": uid, "error": error})
 
     async def _release_volumes(self, uid: str) -> None:
         await self.csi.release(uid)

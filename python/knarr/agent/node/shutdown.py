@@ -36,7 +36,7 @@ async def stop_containers(runtime: Runtime, instance: str) -> None:
     try:
         containers = await runtime.containers({AGENT: instance})
     except RuntimeCallError as error:
-        log.warning("could not list the containers to stop: error=%s", error)
+        log.warning("could not list the containers to stop", extra={"error": error})
         return
     stops = {
         c.id: runtime.stop_container(c.id, min(int(c.annotations.get(POD_GRACE, "30")), GRACE_SECONDS_MAX))
@@ -52,8 +52,8 @@ async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float)
             async with asyncio.timeout(seconds):
                 await wait
         except TimeoutError:
-            log.warning("gave up waiting for %s: name=%s seconds=%d", what, name, seconds)
+            log.warning("gave up waiting", extra={"for": what, "item": name, "seconds": seconds})
         except RuntimeCallError as error:
-            log.warning("gave up waiting for %s: name=%s error=%s", what, name, error)
+            log.warning("gave up waiting", extra={"for": what, "item": name, "error": error})
 
     await asyncio.gather(*(one(name, wait) for name, wait in waits.items()))

@@ -232,7 +232,7 @@ class NodeStatus:
     def gone(self) -> None:
         """Somebody deleted the object. It returns when the agent restarts or somebody creates it."""
         if not self._deleted:
-            log.warning("the Node was deleted: name=%s; restart the agent to register it again", self._config.node_name)
+            log.warning("the Node was deleted; restart the agent to register it again")
         self._deleted = True
 
     def pod_ranges(self) -> tuple[str, ...]:
@@ -248,7 +248,7 @@ class NodeStatus:
         try:
             self.seen(await self._client.get(NODES, self._config.node_name))
         except ApiError as error:
-            log.warning("could not read the Node: error=%s", error)
+            log.warning("could not read the Node", extra={"error": error})
 
     async def _status(self, heartbeat: bool) -> dict[str, Any]:
         config = self._config
@@ -312,7 +312,7 @@ class NodeStatus:
         try:
             await self._adopt(self._client.patch(NODES, name, body, type="strategic", subresource="status"))
         except ApiError as error:
-            log.warning("could not update the node status: error=%s", error)
+            log.warning("could not update the node status", extra={"error": error})
 
     def _rank(self, image: Image) -> tuple[bool, int]:
         """Sort loaded images first, and then by descending size."""
@@ -337,7 +337,7 @@ class NodeStatus:
             try:
                 await self._report(heartbeat=False)
             except ApiError as error:  # the next check reports it
-                log.warning("could not update the node status: error=%s", error)
+                log.warning("could not update the node status", extra={"error": error})
 
     async def register(self) -> None:
         """Create the Node, or take over the one of an earlier run. Waits for the server as long as necessary."""
@@ -347,7 +347,7 @@ class NodeStatus:
                 self.registered.set()
                 return
             except ApiError as error:
-                log.warning("could not register the node: error=%s", error)
+                log.warning("could not register the node", extra={"error": error})
                 if self._had and isinstance(error, Invalid):
                     self._had = ()  # Another node has the range by now.
                     continue
@@ -425,7 +425,7 @@ class NodeStatus:
             try:
                 await self._report(heartbeat=True)
             except ApiError as error:
-                log.warning("could not update the node status: error=%s", error)
+                log.warning("could not update the node status", extra={"error": error})
                 await asyncio.sleep(1.0)
 
     def _seen(self, status: dict[str, Any]) -> None:
@@ -488,7 +488,7 @@ class NodeStatus:
             except NotFound:
                 self.gone()
             except ApiError as error:
-                log.warning("could not update the node status: error=%s", error)
+                log.warning("could not update the node status", extra={"error": error})
                 await asyncio.sleep(STATUS_PERIOD_SECONDS)
 
 

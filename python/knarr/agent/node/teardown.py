@@ -102,7 +102,7 @@ async def end_sandboxes(
     results = await asyncio.gather(*(remove(s.id) for s in sandboxes), return_exceptions=True)
     failed = [r for r in results if isinstance(r, BaseException)]
     for error in failed:
-        log.error("could not remove a sandbox: error=%s", error)
+        log.error("could not remove a sandbox", extra={"error": error})
     if failed:
         raise RuntimeCallError(f"{len(failed)} sandboxes could not be removed: {failed[0]}")
     return sandboxes

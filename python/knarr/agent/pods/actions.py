@@ -330,7 +330,7 @@ class PodActions:
             async with self._shared.logs.removing(self.pod, members):
                 await self._shared.runtime.remove_sandbox(sandbox_id)
         except RuntimeCallError as error:
-            log.warning("could not remove a sandbox: id=%s error=%s", sandbox_id, error)
+            log.warning("could not remove a sandbox", extra={"id": sandbox_id, "error": error})
             await asyncio.sleep(2.0)
             return
         self.sandboxes.pop(sandbox_id, None)
@@ -342,7 +342,7 @@ class PodActions:
             async with self._shared.logs.removing(self.pod, known):
                 await self._shared.runtime.remove_container(container_id)
         except RuntimeCallError as error:
-            log.warning("could not remove a container: id=%s error=%s", container_id, error)
+            log.warning("could not remove a container", extra={"id": container_id, "error": error})
             await asyncio.sleep(2.0)
             return
         self.containers.pop(container_id, None)
@@ -437,7 +437,7 @@ class PodActions:
         try:
             await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
-            log.info("postStart failed: container=%s error=%s", spec["name"], error)
+            log.info("postStart failed", extra={"container": spec["name"], "error": error})
             self._tell("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
             grace = steps.grace_seconds(self.pod)
             self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
@@ -504,7 +504,9 @@ class PodActions:
             async with asyncio.timeout(grace):
                 await self._run_hook(self._shared.pools.pre_stop_hooks, hook, spec, container_id)
         except (HookError, TimeoutError) as error:
-            log.info("preStop failed: container=%s error=%s", spec["name"], str(error) or "the grace period is over")
+            log.info(
+                "preStop failed", extra={"container": spec["name"], "error": str(error) or "the grace period is over"}
+            )
             self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
 
     async def _cleanup(self) -> None:
@@ -514,7 +516,7 @@ class PodActions:
             if facts.real:
                 await self._volumes.teardown()
         except OSError as error:
-            log.warning("could not remove volumes: pod=%s error=%s", self.pod["metadata"]["name"], error)
+            log.warning("could not remove volumes", extra={"pod": self.pod["metadata"]["name"], "error": error})
             await asyncio.sleep(2.0)
             return
         if shared.cgroups is not None:

@@ -97,7 +97,7 @@ class PodManager:
         try:
             self._dispatch(pod)
         except BaseException as error:  # One bad pod must not stop the watch, even by a panic in the core.
-            log.exception("could not admit or update a pod: uid=%s", uid)
+            log.exception("could not admit or update a pod", extra={"uid": uid})
             self._shared.recorder.pod(pod, "Warning", "FailedSync", f"error syncing pod: {describe_error(error)}")
             self._table.retrying[uid] = pod
             self._supervise(f"pod/{'/'.join(key)}/admission", partial(self._retry, uid))

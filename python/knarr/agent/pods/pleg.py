@@ -109,7 +109,7 @@ class Pleg:
                 return
             except RuntimeCallError as error:
                 # Until the next complete list, `run_lists` lists every second, because events may have been missed.
-                log.info("the runtime's events were interrupted: error=%s", error)
+                log.info("the runtime's events were interrupted", extra={"error": error})
             finally:
                 self._events, self._missed = False, True
             await asyncio.sleep(backoff.next())
@@ -180,7 +180,7 @@ class Pleg:
                 with metrics.RELIST.time():
                     await self.relist()
             except RuntimeCallError as error:
-                log.info("could not list the containers: error=%s", error)
+                log.info("could not list the containers", extra={"error": error})
                 self._missed = True
                 failures += not error.not_found  # a container was removed during the list
                 if failures >= LIST_FAILURES_MAX:

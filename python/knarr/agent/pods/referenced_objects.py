@@ -293,7 +293,7 @@ class Tokens:
             if now >= held.expires:
                 raise VolumeError(f"token expired and refresh failed: {why}") from None
             # The old token is still valid for up to a fifth of its lifetime.
-            log.warning("could not renew a token: pod=%s error=%s", metadata["name"], why)
+            log.warning("could not renew a token", extra={"pod": metadata["name"], "error": why})
             return Token(held.token.value, min(now + self.RETRY_SECONDS, held.expires))
         from knarr.kits.text.timestamps import seconds_or_zero as wall
 

@@ -190,7 +190,8 @@ class Reporter:
                     self._moot = True
                 except ApiError as error:
                     log.warning(
-                        "could not update a pod's status: pod=%s/%s error=%s", self._namespace, self._name, error
+                        "could not update a pod's status",
+                        extra={"pod": f"{self._namespace}/{self._name}", "error": error},
                     )
                     await asyncio.sleep(backoff.next())
                     self._latch.set()
@@ -225,5 +226,5 @@ class Reporter:
             except (NotFound, Conflict):
                 return
             except ApiError as error:
-                log.warning("could not delete a pod: pod=%s/%s error=%s", self._namespace, self._name, error)
+                log.warning("could not delete a pod", extra={"pod": f"{self._namespace}/{self._name}", "error": error})
                 await asyncio.sleep(backoff.next())

@@ -136,7 +136,7 @@ class PodWorker(PodActions):
             try:
                 await asyncio.to_thread(interrupted.write, pod_dir(self._shared.facts(), self.pod), self._interrupted)
             except OSError as error:
-                log.warning("could not record the interrupted containers: pod=%s error=%s", self.name, error)
+                log.warning("could not record the interrupted containers", extra={"pod": self.name, "error": error})
         self._shutdown_grace = grace_max
         self._cancel("start", "sandbox")
         self._latch.set()

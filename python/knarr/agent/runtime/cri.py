@@ -144,7 +144,7 @@ class CriRuntime:
         except RuntimeCallError as error:
             if not (path := netns.stuck(str(error))):
                 raise
-            log.info("network namespace freed: path=%s", path)
+            log.info("network namespace freed", extra={"path": path})
             await asyncio.to_thread(netns.free, path)
             await self._forgiving("StopPodSandbox", request)
 

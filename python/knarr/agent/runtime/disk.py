@@ -19,7 +19,7 @@ def read_state(path: Path) -> Any:
     except FileNotFoundError:
         return None
     except ValueError as error:
-        log.debug("ignoring a damaged state file: path=%s error=%s", path, error)
+        log.debug("ignoring a damaged state file", extra={"path": path, "error": error})
         return None
 
 
@@ -37,4 +37,4 @@ def flush_images(directory: str) -> None:
         finally:
             os.close(descriptor)
     except OSError as error:
-        log.warning("could not flush images to disk: directory=%s error=%s", directory, error)
+        log.warning("could not flush images to disk", extra={"directory": directory, "error": error})

@@ -87,7 +87,7 @@ class Bridge:
                 try:
                     await pump(call, answer.chunks)
                 except OSError as error:
-                    log.info("a log ended early: error=%s", error)
+                    log.info("a log ended early", extra={"error": error})
                 finally:
                     call.end()
 
@@ -153,7 +153,7 @@ class NodeApi:
                 shown = now
                 report_healthy()
             except (OSError, ValueError) as error:  # The key may not be written yet, so the next check retries.
-                log.warning("could not load the renewed certificate: error=%s", error)
+                log.warning("could not load the renewed certificate", extra={"error": error})
                 report_failure(f"could not load the renewed certificate: {error}")
 
     async def close(self) -> None:

@@ -211,7 +211,7 @@ class Handlers:
         try:
             pods = await self._usage()
         except RuntimeCallError as error:
-            log.warning("could not read the containers' usage: error=%s", error)
+            log.warning("could not read the containers' usage", extra={"error": error})
             return [metrics.scrape_error(failed=True)]
         return metrics.resource(self._node(pods), pods)
 

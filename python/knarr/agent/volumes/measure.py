@@ -69,7 +69,7 @@ def _usage(path: Path) -> dict[str, int]:
     try:
         disk = os.statvfs(path)
     except OSError as error:
-        log.warning("could not measure a volume: path=%s error=%s", path, error)
+        log.warning("could not measure a volume", extra={"path": path, "error": error})
         return {}
     return {
         "capacityBytes": disk.f_blocks * disk.f_frsize,

@@ -118,7 +118,7 @@ class DockerRuntime:
                 try:
                     await self._plugins.remove(sandbox_id, "")
                 except RuntimeCallError as error:
-                    log.warning("could not disconnect a removed sandbox: id=%s error=%s", sandbox_id, error)
+                    log.warning("could not disconnect a removed sandbox", extra={"id": sandbox_id, "error": error})
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Its containers end first: they use its network."""
@@ -438,7 +438,7 @@ class DockerRuntime:
             try:
                 await self._pull(there, login)
             except RuntimeCallError as error:
-                log.info("not pulled from a mirror: name=%s error=%s", there, error)
+                log.info("not pulled from a mirror", extra={"image": there, "error": error})
                 continue
             await self._engine.tag(there, full_name(reference))
             await self._engine.call("DELETE", f"/images/{name_path(there)}")

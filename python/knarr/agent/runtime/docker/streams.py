@@ -83,7 +83,7 @@ class Session:
                     await self._happened(kind, number, headers, payload)
                 await self.flush()
         except (OSError, ValueError) as error:
-            log.info("a stream's connection ended: error=%s", error)
+            log.info("a stream's connection ended", extra={"error": error})
         finally:
             self.opened.put_nowait(None)
             for stream in self._streams.values():
@@ -155,7 +155,7 @@ class Streams:
                 reading.cancel()
                 serving.cancel()
         except (OSError, IndexError, asyncio.IncompleteReadError, asyncio.LimitOverrunError, TimeoutError) as error:
-            log.debug("a client of a stream left: error=%r", error)
+            log.debug("a client of a stream left", extra={"error": repr(error)})
         finally:
             writer.close()
 

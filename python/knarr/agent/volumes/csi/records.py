@@ -102,7 +102,7 @@ def read_all(pods_dir: Path) -> list[Record]:
                 )
             )
         except (OSError, ValueError, KeyError) as error:
-            log.warning("could not read the record of a CSI volume: path=%s error=%r", path, error)
+            log.warning("could not read the record of a CSI volume", extra={"path": path, "error": repr(error)})
     return found
 
 

@@ -92,7 +92,7 @@ class Registry:
                 await self._announce(self.drivers)
                 self._is_stale = False
         except (ApiError, VolumeError) as error:
-            log.warning("could not update the node's list of CSI drivers: error=%s", error)
+            log.warning("could not update the node's list of CSI drivers", extra={"error": error})
 
     async def _keep_registering(self, socket: Socket) -> None:
         backoff = Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
@@ -101,7 +101,7 @@ class Registry:
                 await self._register(socket)
                 return
             except (ApiError, VolumeError) as error:
-                log.warning("could not register a plugin: socket=%s error=%s", socket.path, error)
+                log.warning("could not register a plugin", extra={"socket": socket.path, "error": error})
             await asyncio.sleep(backoff.next())
 
     async def _register(self, socket: Socket) -> None:
@@ -120,7 +120,7 @@ class Registry:
                 await call(socket.path, "NotifyRegistrationStatus", {"error": str(error)}, REGISTRAR_SECONDS)
             raise
         self._changed()
-        log.info("registered a CSI driver: name=%s socket=%s", driver.name, driver.socket)
+        log.info("registered a CSI driver", extra={"driver": driver.name, "socket": driver.socket})
         await call(socket.path, "NotifyRegistrationStatus", {"plugin_registered": True}, REGISTRAR_SECONDS)
 
 

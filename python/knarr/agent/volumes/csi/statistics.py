@@ -24,7 +24,7 @@ async def measure(driver: Driver, record: Record) -> dict[str, int]:
     try:
         response = await call(driver.socket, "NodeGetVolumeStats", request, CALL_SECONDS)
     except DriverError as error:
-        log.warning("could not measure a volume: name=%s error=%s", record.name, error)
+        log.warning("could not measure a volume", extra={"volume": record.name, "error": error})
         return {}
     return {
         field: int(usage.get(key, 0))
