@@ -18,7 +18,7 @@ from knarr.agent import AgentConfig
 from knarr.agent.config import instance_id
 from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.host import cni
-from knarr.agent.pods.podspec import AGENT, POD_NAME, POD_NAMESPACE, POD_UID
+from knarr.agent.pods.podspec import AGENT_LABEL, POD_NAME, POD_NAMESPACE, POD_UID
 from knarr.agent.runtime import SandboxSpec
 from knarr.agent.runtime.cri import CriRuntime
 
@@ -37,7 +37,7 @@ async def start(folder: Path) -> None:
 async def sandboxes(endpoint: str, folder: Path, node: str) -> None:
     runtime = CriRuntime(endpoint)
     try:
-        for name, labels in (("stranger", {}), ("orphan", {AGENT: instance_id(config(folder, node))})):
+        for name, labels in (("stranger", {}), ("orphan", {AGENT_LABEL: instance_id(config(folder, node))})):
             uid = f"uid-of-{name}"
             identity = {POD_NAME: name, POD_NAMESPACE: "default", POD_UID: uid, **labels}
             print(await runtime.run_sandbox(SandboxSpec(name, "default", uid, 0, labels=identity)))

@@ -14,7 +14,7 @@ from knarr import Cluster
 from knarr.agent.pods.hooks import HookError, run_hook
 from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult
-from knarr.agent.volumes import VolumeError, make
+from knarr.agent.volumes import VolumeError, create_volume
 from knarr.client.resources import (
     ENDPOINT_SLICES,
     PERSISTENT_VOLUME_CLAIMS,
@@ -41,7 +41,7 @@ UNSUPPORTED_VOLUMES = """
 @pytest.mark.parametrize("source", UNSUPPORTED_VOLUMES)
 def test_a_node_rejects_volume_types_that_it_cannot_mount(source: str) -> None:
     with pytest.raises(VolumeError, match=f"no volume plugin matched: {source}"):
-        make({"name": "v", source: {}}, Mock())
+        create_volume({"name": "v", source: {}}, Mock())
 
 
 def test_a_seccomp_profile_and_all_parts_of_a_label_reach_the_runtime() -> None:

@@ -51,9 +51,11 @@ def run(
 
     import uvloop
 
-    from .main import connection_of, serve
+    from knarr.client import load_kubeconfig
 
-    connection = connection_of(config)
+    from .main import serve
+
+    connection = load_kubeconfig(config.kubeconfig)
     # Volumes are read by users of all kinds; private files get an explicit mode.
     os.umask(0o022)
     uvloop.run(serve(config, connection, on_ready, companions))
@@ -112,7 +114,7 @@ def end_lost_node(data_dir: str, node: str) -> None:
     OSError."""
     from .node import orphan_cleanup
 
-    orphan_cleanup.end(node_config(data_dir, "", ""), node)
+    orphan_cleanup.remove_lost_node(node_config(data_dir, "", ""), node)
 
 
 def remove_leftovers() -> None:

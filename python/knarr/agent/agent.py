@@ -60,7 +60,7 @@ class Agent:
             supervise("log-shipping", parts.logs.ship)
         supervise("service-watch", parts.service_watch.run, critical=True)
         await self._wait_for("the API server to register the node", parts.registration)
-        await self._wait_for("the API server to accept the node's status", node.begin())
+        await self._wait_for("the API server to accept the node's status", node.report_first_status())
         supervise("node-lease", partial(node.heartbeat.run, self._connection))
         supervise(STATUS_TASK, node.run_status, critical=True)
         supervise("events", parts.recorder.run)
@@ -70,7 +70,7 @@ class Agent:
         if config.own_network:
             supervise("pod-cidr", partial(parts.pod_cidrs.run, node, parts.network), critical=True)
         if config.real:
-            parts.csi.seen(node.node)
+            parts.csi.on_update(node.node)
             supervise("csi-drivers", parts.csi.run_registration)
             supervise("local-volumes", parts.volume_report.run)
             supervise("volumes-in-use", parts.csi.run_reports)
@@ -88,7 +88,7 @@ class Agent:
         if config.real:  # Hollow containers write no logs and use no resources.
             supervise("log-rotation", parts.log_files.run_rotation)
             supervise("eviction", parts.keeper.run)
-        if config.host_paths and kubelet_directories.owned(config):
+        if config.host_paths and kubelet_directories.is_owner(config):
             supervise("log-links", parts.log_files.run_links)
         supervise("node-watch", parts.watch_node)
         for number, companion in enumerate(companions):

@@ -32,13 +32,15 @@ class Credentials:
     async def tokens_written(self, key_id: str) -> None:
         """Return when all running pods have tokens of this key in their volumes. Raises AgentError after a while."""
         end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
-        while behind := [worker.pod["metadata"] for worker in self._workers.values() if self._lags(worker, key_id)]:
+        while behind := [
+            worker.pod["metadata"] for worker in self._workers.values() if self._has_stale_token(worker, key_id)
+        ]:
             if asyncio.get_running_loop().time() > end:
                 names = ", ".join(f"{each['namespace']}/{each['name']}" for each in behind[:PODS_SHOWN_MAX])
                 raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")
             await asyncio.sleep(POLL_SECONDS)
 
-    def _lags(self, worker: PodWorker, key_id: str) -> bool:
+    def _has_stale_token(self, worker: PodWorker, key_id: str) -> bool:
         return worker.is_running() and any(
             not worker.has_refreshed(volume) or self._tokens.has_other_key(worker.uid, audience, seconds, key_id)
             for volume, audience, seconds in _projected_tokens(worker.pod)

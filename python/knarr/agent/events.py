@@ -31,10 +31,10 @@ class NodeRecorder(Recorder):
             for field in ("initContainers", "containers", "ephemeralContainers"):
                 if any(c["name"] == container for c in spec.get(field) or ()):
                     involved["fieldPath"] = f"spec.{field}{{{container}}}"
-        self._tell(involved, kind, reason, message)
+        self._record_about(involved, kind, reason, message)
 
     def node(self, kind: str, reason: str, message: str) -> None:
-        self._tell({"kind": "Node", "name": self._node, "uid": self._node}, kind, reason, message)
+        self._record_about({"kind": "Node", "name": self._node, "uid": self._node}, kind, reason, message)
 
-    def _tell(self, involved: dict[str, Any], kind: str, reason: str, message: str) -> None:
+    def _record_about(self, involved: dict[str, Any], kind: str, reason: str, message: str) -> None:
         self.record(Event(involved, reason, message, "Warning" if kind == "Warning" else "Normal"))

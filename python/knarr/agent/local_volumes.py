@@ -97,7 +97,7 @@ class LocalVolumes:
     def copies(self, name: str) -> list[Path]:
         """The directories with this volume's name. There are several if somebody has copied it."""
         found: list[Path] = []
-        for path in self._places(name):
+        for path in self._candidate_paths(name):
             if path.is_dir() and not any(map(path.samefile, found)):
                 found.append(path)
         return found
@@ -126,7 +126,7 @@ class LocalVolumes:
             if path is None and not is_recorded and provisioned.is_dir():
                 path = provisioned  # the host has joined again with other directories
             if path is None and (is_recorded or was_created):
-                raise self._missing(name, provisioned)
+                raise self._missing_error(name, provisioned)
             if path is None:
                 path = self._create(name)
                 self._save(path, details)
@@ -161,7 +161,7 @@ class LocalVolumes:
     def _record_file(self, name: str) -> Path:
         return self.records / f"{name}.json"
 
-    def _places(self, name: str) -> list[Path]:
+    def _candidate_paths(self, name: str) -> list[Path]:
         return [self.expected(name), self.directory / name, self.default / name]
 
     def _only_copy(self, name: str) -> Path | None:
@@ -171,7 +171,7 @@ class LocalVolumes:
             raise VolumeUnavailable(name, cause, "rename the copy that is not to be used")
         return copies[0] if copies else None
 
-    def _missing(self, name: str, provisioned: Path) -> VolumeUnavailable:
+    def _missing_error(self, name: str, provisioned: Path) -> VolumeUnavailable:
         path = self.expected(name)
         origin = "" if path == provisioned else f" (it was provisioned as {provisioned})"
         return VolumeUnavailable(
@@ -185,7 +185,9 @@ class LocalVolumes:
         """Whether a missing volume is really deleted, and not on an unmounted disk."""
         if record is None:
             return not self._is_disk_absent()
-        return bool(record.disk) and any(_read(path.with_name(DISK_ID)) == record.disk for path in self._places(name))
+        return bool(record.disk) and any(
+            _read(path.with_name(DISK_ID)) == record.disk for path in self._candidate_paths(name)
+        )
 
     def _is_disk_absent(self) -> bool:
         """Whether VOLUMES-DIR does not exist, or has lost its id."""

@@ -6,7 +6,7 @@ import asyncio
 import signal
 from collections.abc import Callable, Sequence
 
-from knarr.client import Connection, load_kubeconfig
+from knarr.client import Connection
 from knarr.kits.system.memory import release_memory
 
 from .agent import Agent, CompanionTask
@@ -64,7 +64,3 @@ async def _release_memory_regularly() -> None:
     while True:
         await asyncio.sleep(RELEASE_SECONDS)
         release_memory()
-
-
-def connection_of(config: AgentConfig) -> Connection:
-    return load_kubeconfig(config.kubeconfig)

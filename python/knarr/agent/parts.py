@@ -35,7 +35,7 @@ from .node.log_files import LogFiles
 from .node.machine import check_reserved, unreserved
 from .node.orphans import OrphanRemover
 from .node.pod_cidrs import PodCidrs
-from .node.pressure import Pressures, refusal
+from .node.pressure import Pressures, check_admission
 from .node.qos_cgroups import QosGroups
 from .node.status import NodeStatus
 from .node.teardown import pods_on_disk
@@ -47,14 +47,14 @@ from .pods.manager import PodManager
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
 from .pods.referenced_objects import Objects, Tokens
-from .pods.resize import hindrance
+from .pods.resize import check_resize
 from .pods.shared import Shared
 from .pods.status import Host
 from .pods.table import PodTable
 from .pods.worker import PodWorker
 from .pools import USER_AGENT, FairClient, Pools
 from .runtime import CgroupDriver, Runtime
-from .runtime.measured import measured
+from .runtime.measured import instrument
 from .server import node_metrics
 from .server.access import Access
 from .server.dispatch import NodeApi
@@ -122,7 +122,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     # The node registers while the runtime starts, so that the pod network is ready when the runtime looks for it.
     registration = tasks.supervise("registration", partial(pod_cidrs.register, node, recorder), health=node.health)
     containerd = await _start_containerd(config, stack)
-    closing((runtime := measured(await _connect_runtime(config, containerd, registries, table))).close)
+    closing((runtime := instrument(await _connect_runtime(config, containerd, registries, table))).close)
     started_runtime.set_result(runtime)
     await (logs := LogCollector(config)).open()
     closing(logs.close)
@@ -169,7 +169,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         services=lambda: tuple(services.objects.values()),
         allocatable=node.allocatable,
         pleg=pleg,
-        hindrance=lambda uid, pod: hindrance(pod, node.node, table.demands_except(uid)),
+        check_resize=lambda uid, pod: check_resize(pod, node.node, table.demands_except(uid)),
         running_pods=table.running_pods,
         secure_pod=None if network is None else network.secure_pod,
         local_volumes=volumes,
@@ -179,7 +179,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         pools=pools,
     )
     admit_handlers: list[admission.Handler] = [
-        lambda request: refusal(request.pod, pressures.now),
+        lambda request: check_admission(request.pod, pressures.now),
         *admission.FIT_HANDLERS,
         partial(admission.check_sysctls, allowed_unsafe=config.allowed_unsafe_sysctls),
     ]
@@ -232,10 +232,10 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         log_files=LogFiles(config, runtime, logs, facts, table.all_workers),
         handlers=handlers,
         api=api,
-        companion=Companion(client, config, lambda: node.node, handlers, node.tell_loaded, credentials),
+        companion=Companion(client, config, lambda: node.node, handlers, node.report_loaded_images, credentials),
         pod_watch=pod_watch,
         service_watch=Informer(watch_client, SERVICES, services, changed_fields=LINKED_FIELDS, paced=True),
-        watch_node=partial(node.watch, watch_client, (csi.seen, volume_report.seen, pod_cidrs.seen)),
+        watch_node=partial(node.watch, watch_client, (csi.on_update, volume_report.on_update, pod_cidrs.on_update)),
     )
 
 

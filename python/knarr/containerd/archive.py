@@ -27,7 +27,7 @@ from typing import IO, Any, NamedTuple
 
 from .errors import ArchiveError
 
-NAMED, REF_NAMED = "io.containerd.image.name", "org.opencontainers.image.ref.name"
+NAME_ANNOTATION, REF_NAME_ANNOTATION = "io.containerd.image.name", "org.opencontainers.image.ref.name"
 DOCKER = "application/vnd.docker."
 MANIFEST, CONFIG = f"{DOCKER}distribution.manifest.v2+json", f"{DOCKER}container.image.v1+json"
 LAYER = f"{DOCKER}image.rootfs.diff.tar"
@@ -37,10 +37,10 @@ INDEXES = ("application/vnd.oci.image.index.v1+json", f"{DOCKER}distribution.man
 DOCUMENT_BYTES_MAX = 8 << 20
 """The largest manifest or configuration; containerd's own limit."""
 GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
-COMPRESSED: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
+DECOMPRESSORS: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
 PROCESSORS = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
 """The architectures whose images a machine runs, its own first."""
-SAVE = "create one with `docker save NAME:TAG`"
+SAVE_HINT = "create one with `docker save NAME:TAG`"
 _DOCKER_HUB = re.compile(r"^(index\.)?docker\.io/")
 _REGISTRY = re.compile(r"[^/]*[.:][^/]*/|localhost/")
 
@@ -48,7 +48,7 @@ Descriptor = dict[str, Any]
 """mediaType, digest and size of a blob, as in OCI's documents."""
 
 
-class Part(NamedTuple):
+class BlobLocation(NamedTuple):
     """The location of a blob: in memory, or in a range of the archive's file."""
 
     size: int
@@ -57,7 +57,7 @@ class Part(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Packed:
+class ArchivedImage:
     """An image in an archive, for this machine."""
 
     name: str
@@ -86,9 +86,9 @@ class Archive:
 
     def __init__(self, file: IO[bytes], where: str) -> None:
         self._file, self._where = file, where
-        self._names: dict[str, Part] = {}
-        self.blobs: dict[str, Part] = {}
-        self.images: list[Packed] = []
+        self._names: dict[str, BlobLocation] = {}
+        self.blobs: dict[str, BlobLocation] = {}
+        self.images: list[ArchivedImage] = []
 
     def __enter__(self) -> Archive:
         return self
@@ -96,7 +96,7 @@ class Archive:
     def __exit__(self, *_: object) -> None:
         self._file.close()
 
-    def pieces(self, part: Part, size: int) -> Iterator[bytes]:
+    def pieces(self, part: BlobLocation, size: int) -> Iterator[bytes]:
         """A blob in pieces of `size` bytes. May be used by several threads at a time."""
         if part.data is not None:
             yield part.data
@@ -105,7 +105,7 @@ class Archive:
         for at in range(part.offset, end, size):
             yield os.pread(self._file.fileno(), min(size, end - at), at)
 
-    def read(self, part: Part) -> bytes:
+    def read(self, part: BlobLocation) -> bytes:
         """A whole blob."""
         return b"".join(self.pieces(part, part.size or 1))
 
@@ -113,28 +113,28 @@ class Archive:
         """A manifest, index or configuration. Raises ArchiveError."""
         part = self.blobs.get(descriptor["digest"])
         if part is None or part.size > DOCUMENT_BYTES_MAX:
-            raise self._broken(f"{descriptor['digest']} is missing")
+            raise self._damage_error(f"{descriptor['digest']} is missing")
         data = self.read(part)
         if digest_of(data) != descriptor["digest"]:
-            raise self._broken(f"{descriptor['digest']} has other contents")
+            raise self._damage_error(f"{descriptor['digest']} has other contents")
         return json.loads(data)
 
-    def check_blobs(self, image: Packed) -> None:
+    def check_blobs(self, image: ArchivedImage) -> None:
         """Read a whole image, and compare its blobs with their digests and sizes. Raises ArchiveError."""
         if image.manifest["mediaType"] not in MANIFESTS:
-            raise self._broken(f"the manifest of {image.name} has an unknown type")
+            raise self._damage_error(f"the manifest of {image.name} has an unknown type")
         if any(blob.get("size") != self.blobs[blob["digest"]].size for blob in image.blobs):
-            raise self._broken(f"a part of {image.name} has the wrong size")
+            raise self._damage_error(f"a part of {image.name} has the wrong size")
         for digest in {layer["digest"] for layer in image.layers}:
             if self._digest(self.blobs[digest], "sha512" if digest.startswith("sha512:") else "sha256") != digest:
-                raise self._broken(f"{digest} has other contents")
+                raise self._damage_error(f"{digest} has other contents")
 
-    def with_new_manifest(self, image: Packed) -> Packed:
+    def with_new_manifest(self, image: ArchivedImage) -> ArchivedImage:
         """The same configuration and layers, under a manifest that is made here."""
         parts = (self.blobs[layer["digest"]] for layer in image.layers)
         return self._image(image.name, self._new_manifest(self.blobs[image.config["digest"]], parts))
 
-    def fill(self) -> None:
+    def read_metadata(self) -> None:
         """Read everything but the layers. Raises ArchiveError."""
         self._names = self._members()
         self.blobs = {
@@ -142,25 +142,25 @@ class Archive:
         }
         index, saved = self._json("index.json"), self._json("manifest.json")
         if index is None and saved is None:
-            raise ArchiveError(f"{self._where} is not an image archive", SAVE)
+            raise ArchiveError(f"{self._where} is not an image archive", SAVE_HINT)
         for entry in (index or {}).get("manifests", []):
             if name := name_of(entry.get("annotations") or {}):
                 self.images.append(self._image(full_name(name), entry))
         for entry in saved or [] if not self.images else []:
-            target = self._converted(entry) if entry.get("RepoTags") else {}
+            target = self._convert_docker_image(entry) if entry.get("RepoTags") else {}
             self.images += [self._image(full_name(name), target) for name in entry.get("RepoTags") or []]
         if not self.images:
             hint = "save the image by name (`docker save NAME:TAG`), not by id"
             raise ArchiveError(f"{self._where} contains no image name", hint)
 
-    def _members(self) -> dict[str, Part]:
+    def _members(self) -> dict[str, BlobLocation]:
         """The archive's files by name. Docker stores a layer that several images have as a link."""
-        found, links = dict[str, Part](), dict[str, str]()
+        found, links = dict[str, BlobLocation](), dict[str, str]()
         with tarfile.open(fileobj=self._file, mode="r:") as tar:
             for member in tar:
                 name = posixpath.normpath(member.name)
                 if member.isfile():
-                    found[name] = Part(member.size, member.offset_data)
+                    found[name] = BlobLocation(member.size, member.offset_data)
                 elif member.issym():
                     links[name] = posixpath.normpath(posixpath.join(posixpath.dirname(name), member.linkname))
                 elif member.islnk():
@@ -171,40 +171,40 @@ class Archive:
         part = self._names.get(name)
         return json.loads(self.read(part)) if part is not None and part.size <= DOCUMENT_BYTES_MAX else None
 
-    def _image(self, name: str, target: Descriptor) -> Packed:
-        documents = self._for_this_machine(name, target)
+    def _image(self, name: str, target: Descriptor) -> ArchivedImage:
+        documents = self._select_platform(name, target)
         document = self.document(documents[-1])
         config = self.document(document["config"])
         if (made_for := config.get("architecture", "")) not in processors():
-            raise self._foreign(name, made_for)
+            raise self._platform_error(name, made_for)
         layers = tuple(document["layers"])
         if len(layers) != len(config["rootfs"]["diff_ids"]):
-            raise self._broken(f"the manifest and the configuration of {name} have different numbers of layers")
+            raise self._damage_error(f"the manifest and the configuration of {name} have different numbers of layers")
         for layer in layers:
             if layer["digest"] not in self.blobs or self.blobs[layer["digest"]].size != layer["size"]:
-                raise self._broken(f"layer {layer['digest']} is missing")
-        return Packed(name, documents, document["config"], layers, tuple(config["rootfs"]["diff_ids"]))
+                raise self._damage_error(f"layer {layer['digest']} is missing")
+        return ArchivedImage(name, documents, document["config"], layers, tuple(config["rootfs"]["diff_ids"]))
 
-    def _for_this_machine(self, name: str, target: Descriptor) -> tuple[Descriptor, ...]:
+    def _select_platform(self, name: str, target: Descriptor) -> tuple[Descriptor, ...]:
         """The documents from the target down to the manifest that is for this processor and is in the archive."""
         if target["mediaType"] not in INDEXES:
-            return (plain(target),)
+            return (bare_descriptor(target),)
         entries = self.document(target)["manifests"]
         for processor in processors():
             for entry in entries:
                 where = entry.get("platform") or {"architecture": processor}
                 if where["architecture"] == processor and entry["digest"] in self.blobs:
-                    return (plain(target), *self._for_this_machine(name, entry))
+                    return (bare_descriptor(target), *self._select_platform(name, entry))
         kinds = {(entry.get("platform") or {}).get("architecture", "unknown") for entry in entries} - {"unknown"}
-        raise self._foreign(name, " and ".join(sorted(kinds)) or "no processor")
+        raise self._platform_error(name, " and ".join(sorted(kinds)) or "no processor")
 
-    def _converted(self, saved: Mapping[str, Any]) -> Descriptor:
+    def _convert_docker_image(self, saved: Mapping[str, Any]) -> Descriptor:
         """Make the manifest of an image in `docker save`'s format, whose files have other names than their digests."""
         return self._new_manifest(self._part(saved["Config"]), map(self._part, saved["Layers"]))
 
-    def _new_manifest(self, config: Part, layers: Iterable[Part]) -> Descriptor:
+    def _new_manifest(self, config: BlobLocation, layers: Iterable[BlobLocation]) -> Descriptor:
         if config.size > DOCUMENT_BYTES_MAX:
-            raise self._broken("an image's configuration is too large")
+            raise self._damage_error("an image's configuration is too large")
         data = self.read(config)
         diff_ids = json.loads(data)["rootfs"]["diff_ids"]
         manifest = {
@@ -214,9 +214,9 @@ class Archive:
             "layers": [self._layer(part, diff_id) for part, diff_id in zip(layers, diff_ids, strict=True)],
         }
         data = json.dumps(manifest, separators=(",", ":")).encode()
-        return self._add(MANIFEST, digest_of(data), Part(len(data), data=data))
+        return self._add(MANIFEST, digest_of(data), BlobLocation(len(data), data=data))
 
-    def _layer(self, part: Part, diff_id: str) -> Descriptor:
+    def _layer(self, part: BlobLocation, diff_id: str) -> Descriptor:
         """The digest of a layer that is not compressed is in the configuration. containerd verifies it."""
         start = next(self.pieces(part, len(ZSTD)), b"")
         if start.startswith(GZIP):
@@ -225,26 +225,26 @@ class Archive:
             return self._add(ZSTD_LAYER, self._digest(part), part)
         return self._add(LAYER, diff_id, part)
 
-    def _digest(self, part: Part, algorithm: str = "sha256") -> str:
+    def _digest(self, part: BlobLocation, algorithm: str = "sha256") -> str:
         summed = hashlib.new(algorithm)
         for piece in self.pieces(part, 1 << 20):
             summed.update(piece)
         return f"{algorithm}:{summed.hexdigest()}"
 
-    def _part(self, name: str) -> Part:
+    def _part(self, name: str) -> BlobLocation:
         part = self._names.get(posixpath.normpath(name))
         if part is None:
-            raise self._broken(f"{name} is missing")
+            raise self._damage_error(f"{name} is missing")
         return part
 
-    def _add(self, kind: str, digest: str, part: Part) -> Descriptor:
+    def _add(self, kind: str, digest: str, part: BlobLocation) -> Descriptor:
         self.blobs[digest] = part
         return {"mediaType": kind, "digest": digest, "size": part.size}
 
-    def _broken(self, why: str) -> ArchiveError:
+    def _damage_error(self, why: str) -> ArchiveError:
         return ArchiveError(f"{self._where} is damaged: {why}", "create it again")
 
-    def _foreign(self, name: str, made_for: str) -> ArchiveError:
+    def _platform_error(self, name: str, made_for: str) -> ArchiveError:
         own = processors()[0]
         message = f"{name} is for {made_for or 'an unknown processor'}, and this machine is {own}"
         return ArchiveError(message, f"build or pull it with --platform linux/{own}")
@@ -257,23 +257,23 @@ def read(path: Path, *, decompress: bool = True) -> Archive:
         start = os.pread(file.fileno(), 8, 0)
         if start.startswith(ZSTD):
             raise ArchiveError(f"{path} is compressed with zstd, which is not supported", "unpack it with `zstd -d`")
-        for magic, opened in COMPRESSED.items():
+        for magic, opened in DECOMPRESSORS.items():
             if start.startswith(magic):
                 if not decompress:
                     raise ArchiveError(f"{path} is compressed", "unpack it")
-                file = _unpacked(file, opened)
+                file = _decompress(file, opened)
         archive = Archive(file, str(path))
-        archive.fill()
+        archive.read_metadata()
     except (tarfile.TarError, EOFError, ValueError, LookupError, TypeError, AttributeError, RecursionError) as error:
         file.close()
-        raise ArchiveError(f"{path} is not an image archive: {error or 'it is empty'}", SAVE) from None
+        raise ArchiveError(f"{path} is not an image archive: {error or 'it is empty'}", SAVE_HINT) from None
     except BaseException:
         file.close()
         raise
     return archive
 
 
-def _unpacked(file: IO[bytes], opened: Any) -> IO[bytes]:
+def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
     """Decompress into a temporary file, because blobs are read at their offsets."""
     unpacked = tempfile.TemporaryFile()  # noqa: SIM115  (the Archive closes it)
     try:
@@ -298,11 +298,11 @@ def full_name(name: str) -> str:
 
 def name_of(annotations: Mapping[str, str]) -> str:
     """An image's name in an index. Some programs write only the tag as its reference, which is no name."""
-    reference = annotations.get(REF_NAMED, "")
-    return annotations.get(NAMED) or (reference if "/" in reference or ":" in reference else "")
+    reference = annotations.get(REF_NAME_ANNOTATION, "")
+    return annotations.get(NAME_ANNOTATION) or (reference if "/" in reference or ":" in reference else "")
 
 
-def plain(descriptor: Mapping[str, Any]) -> Descriptor:
+def bare_descriptor(descriptor: Mapping[str, Any]) -> Descriptor:
     """A descriptor without its annotations and platform."""
     return {key: descriptor[key] for key in ("mediaType", "digest", "size")}
 

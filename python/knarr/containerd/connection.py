@@ -34,7 +34,7 @@ LEASE_SECONDS = 3600
 RELEASE_SECONDS = 120.0
 
 
-def after(seconds: int) -> str:
+def expiry_label(seconds: int) -> str:
     """A time from now, as containerd's labels have it."""
     return format_time(datetime.now(UTC) + timedelta(seconds=seconds))
 
@@ -74,15 +74,15 @@ class Connection:
     async def lease(self) -> AsyncIterator[str]:
         """Protect everything that is created in the block from garbage collection. Whatever has no reference at its end
         is deleted."""
-        expires = after(LEASE_SECONDS)
+        expires = expiry_label(LEASE_SECONDS)
         made = await self.leases.create(id=f"knarr-{uuid.uuid4()}", labels={"containerd.io/gc.expire": expires})
-        token, whole = self._lease.set(made.lease.id), False
+        token, succeeded = self._lease.set(made.lease.id), False
         try:
             yield made.lease.id
-            whole = True
+            succeeded = True
         finally:
             self._lease.reset(token)
             with suppress(NotFound, TimeoutError):  # the lease expires by itself
                 # After an error, collect the garbage before the caller gets the error.
                 async with asyncio.timeout(RELEASE_SECONDS):
-                    await self.leases.delete(id=made.lease.id, sync=not whole)
+                    await self.leases.delete(id=made.lease.id, sync=not succeeded)

@@ -25,11 +25,11 @@ from google.protobuf import field_mask_pb2
 
 from . import layout
 from .api import content_pb2, descriptor_pb2, images_pb2
-from .archive import INDEXES, Archive, Descriptor, Packed, digest_of, full_name, processors, read
+from .archive import INDEXES, Archive, ArchivedImage, Descriptor, digest_of, full_name, processors, read
 from .connection import Connection
 from .errors import AlreadyExists, Error, NotFound
 
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 CONTENT = "containerd.io/gc.ref.content"
 SNAPSHOT = "containerd.io/gc.ref.snapshot"
 
@@ -63,11 +63,11 @@ async def load(client: Connection, path: Path, progress: Callable[[int], None]) 
                 await _load(client, archive, image, sent)
             # Names are given last: until then nothing refers to what was sent.
             for image in archive.images:
-                await _name(client, image.name, image.target)
+                await _set_name(client, image.name, image.target)
     return [await get(client, image.name) for image in archive.images]
 
 
-async def _load(client: Connection, archive: Archive, image: Packed, sent: _Sender) -> None:
+async def _load(client: Connection, archive: Archive, image: ArchivedImage, sent: _Sender) -> None:
     """Send an image. A layer is unpacked while the next one is sent."""
     chain = chain_ids(image.diff_ids)
     try:
@@ -122,7 +122,7 @@ class _Sender:
         digest, part = descriptor["digest"], self._archive.blobs[descriptor["digest"]]
         common = {"ref": reference, "total": part.size, "expected": digest}
         yield content_pb2.WriteContentRequest(action=content_pb2.STAT, **common)
-        offset, pieces = 0, self._archive.pieces(part, PIECE_BYTES)
+        offset, pieces = 0, self._archive.pieces(part, CHUNK_BYTES)
         while data := await asyncio.to_thread(next, pieces, b""):
             request = content_pb2.WriteContentRequest(action=content_pb2.WRITE, offset=offset, data=data, **common)
             if not await responses.get():
@@ -176,10 +176,10 @@ async def _unpack(
 async def tag(client: Connection, name: str, new_name: str) -> None:
     """Give an image one more name. Raises NotFound."""
     target = (await client.images.get(name=name)).image.target
-    await _name(client, new_name, {"mediaType": target.media_type, "digest": target.digest, "size": target.size})
+    await _set_name(client, new_name, {"mediaType": target.media_type, "digest": target.digest, "size": target.size})
 
 
-async def _name(client: Connection, name: str, target: Descriptor) -> None:
+async def _set_name(client: Connection, name: str, target: Descriptor) -> None:
     image = images_pb2.Image(name=name, target=_descriptor(target))
     try:
         await client.images.create(image=image)
@@ -228,8 +228,8 @@ async def export(client: Connection, name: str) -> AsyncIterator[bytes]:
     name = full_name(name)
     target = (await client.images.get(name=name)).image.target
     documents, manifest = await _manifest(client, target)
-    image = Packed(name, tuple(documents), manifest["config"], tuple(manifest["layers"]))
-    yield layout.listing([image])
+    image = ArchivedImage(name, tuple(documents), manifest["config"], tuple(manifest["layers"]))
+    yield layout.index_files([image])
     for digest, size in {blob["digest"]: blob["size"] for blob in image.blobs}.items():
         yield layout.blob_header(digest, size)
         async for answer in client.content.read(digest=digest):

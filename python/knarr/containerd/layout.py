@@ -6,18 +6,18 @@ import json
 import tarfile
 from collections.abc import Iterator, Sequence
 
-from .archive import INDEXES, NAMED, REF_NAMED, Archive, Packed
+from .archive import INDEXES, NAME_ANNOTATION, REF_NAME_ANNOTATION, Archive, ArchivedImage
 
 END = bytes(2 * tarfile.BLOCKSIZE)
 
 
-def repack(archive: Archive, images: Sequence[Packed], piece_bytes: int) -> Iterator[bytes]:
+def repack(archive: Archive, images: Sequence[ArchivedImage], piece_bytes: int) -> Iterator[bytes]:
     """An archive with these images and nothing else.
 
     An archive lists its images twice, and a tar can have a name twice. So another program may find other images in the
     original file than `Archive` did.
     """
-    yield listing(images)
+    yield index_files(images)
     for digest in dict.fromkeys(blob["digest"] for image in images for blob in image.blobs):
         part = archive.blobs[digest]
         yield blob_header(digest, part.size)
@@ -27,10 +27,13 @@ def repack(archive: Archive, images: Sequence[Packed], piece_bytes: int) -> Iter
     yield END
 
 
-def listing(images: Sequence[Packed]) -> bytes:
+def index_files(images: Sequence[ArchivedImage]) -> bytes:
     """The beginning of an archive: the files that name its images."""
     manifests = [
-        {**image.target, "annotations": {NAMED: image.name, REF_NAMED: image.name.rpartition(":")[2]}}
+        {
+            **image.target,
+            "annotations": {NAME_ANNOTATION: image.name, REF_NAME_ANNOTATION: image.name.rpartition(":")[2]},
+        }
         for image in images
     ]
     saved = [

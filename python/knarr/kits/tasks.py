@@ -141,7 +141,7 @@ class TaskHealth:
 
 
 @dataclass
-class _Supervised:
+class _SupervisedTask:
     name: str
     health: TaskHealth
     critical: bool
@@ -153,7 +153,7 @@ class _Supervised:
         self.health.set(self.name, None if reason is None else TaskFailure(reason, self.critical))
 
 
-_current: ContextVar[_Supervised | None] = ContextVar("supervised", default=None)
+_current: ContextVar[_SupervisedTask | None] = ContextVar("supervised", default=None)
 
 
 async def supervise(
@@ -165,7 +165,7 @@ async def supervise(
     health: by default that of the supervised task which this one runs in. Without any, failures are only logged.
     """
     parent = _current.get()
-    task = _Supervised(name, health or (parent.health if parent else TaskHealth()), critical)
+    task = _SupervisedTask(name, health or (parent.health if parent else TaskHealth()), critical)
     loop, backoff = asyncio.get_running_loop(), Backoff(RESTART_SECONDS_FIRST, RESTART_SECONDS_LAST)
     last_reason = ""
     _current.set(task)

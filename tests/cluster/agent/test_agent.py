@@ -20,7 +20,7 @@ from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.host import mounts
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Sandbox
-from knarr.agent.server.handlers import Upgrade, Whole
+from knarr.agent.server.handlers import Response, Upgrade
 
 from tests.cluster.agent.node import CIDR, NODE, TestNode
 from tests.support.polling import until
@@ -329,14 +329,14 @@ async def test_the_node_server_answers(node: TestNode) -> None:
     assert isinstance(answer, Upgrade)
     for path, code in (("/healthz", 200), ("/pods", 200), ("/metrics", 200), ("/stats/summary", 200), ("/nope", 404)):
         answer = await handle("GET", path, {})
-        assert isinstance(answer, Whole) and answer.code == code, path
+        assert isinstance(answer, Response) and answer.code == code, path
     answer = await handle("GET", "/metrics/resource", {})
-    assert isinstance(answer, Whole) and b'container_memory_working_set_bytes{container="c0"' in answer.body
+    assert isinstance(answer, Response) and b'container_memory_working_set_bytes{container="c0"' in answer.body
     for path, code in (("/containerLogs/default/no/c0", 404), ("/containerLogs/default/p/no", 404)):
         answer = await handle("GET", path, {})
-        assert isinstance(answer, Whole) and answer.code == code
+        assert isinstance(answer, Response) and answer.code == code
     answer = await handle("GET", "/containerLogs/default/p/c0", {"tailLines": ["x"]})
-    assert isinstance(answer, Whole) and answer.code == 400
+    assert isinstance(answer, Response) and answer.code == 400
 
 
 @pytest.mark.parametrize("runtime", ["cri", "docker"])

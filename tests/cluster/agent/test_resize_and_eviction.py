@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from knarr.agent.node.machine import measure
 from knarr.agent.pods.podspec import cgroup
-from knarr.agent.server.handlers import Whole
+from knarr.agent.server.handlers import Response
 
 from tests.cluster.agent.node import TestNode
 from tests.support.polling import until
@@ -24,7 +24,7 @@ LOOP = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
 async def node(
     request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[TestNode]:
-    monkeypatch.setattr("knarr.agent.node.housekeeping.LOOK_SECONDS", 0.2)
+    monkeypatch.setattr("knarr.agent.node.housekeeping.CHECK_SECONDS", 0.2)
     async with TestNode(tmp_path, request.param, eviction_hard={}) as made:
         yield made
 
@@ -52,7 +52,7 @@ async def test_resources_change_in_place_and_are_measured(node: TestNode) -> Non
     assert node.container("p")["restartCount"] == 0
     assert node.agent is not None
     answer = await node.agent.handlers.handle("GET", "/metrics/cadvisor", {})
-    assert isinstance(answer, Whole)
+    assert isinstance(answer, Response)
     lines = answer.body.decode().splitlines()
     for name in ("container_memory_cache", "container_cpu_cfs_periods_total", "container_network_receive_bytes_total"):
         assert any(line.startswith(name) and 'pod="p"' in line for line in lines), name

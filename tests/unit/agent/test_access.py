@@ -13,14 +13,14 @@ from knarr.agent.server.access import (
     REFUSED_SECONDS,
     REVIEWS_MAX,
     Access,
-    Asker,
+    UserInfo,
+    is_trusted,
     subresources,
-    trusted,
 )
 from knarr.agent.server.dispatch import NodeApi
 from knarr.client import ApiError
 
-STRANGER = Asker(ANONYMOUS)
+STRANGER = UserInfo(ANONYMOUS)
 
 
 class Reviews:
@@ -61,10 +61,10 @@ def test_what_a_path_belongs_to(path: str, expected: list[str]) -> None:
 
 
 def test_certificates_that_are_enough() -> None:
-    assert trusted(["system:nodes"], "/images/sha256:1")
-    assert not trusted(["system:nodes"], "/exec/default/p/c")
-    assert trusted(["system:masters"], "/exec/default/p/c")
-    assert not trusted([], "/images/sha256:1")
+    assert is_trusted(["system:nodes"], "/images/sha256:1")
+    assert not is_trusted(["system:nodes"], "/exec/default/p/c")
+    assert is_trusted(["system:masters"], "/exec/default/p/c")
+    assert not is_trusted([], "/images/sha256:1")
 
 
 async def test_tokens_are_reviewed_and_answers_kept() -> None:
@@ -89,10 +89,10 @@ async def test_tokens_are_reviewed_and_answers_kept() -> None:
 
 async def test_users_by_certificate_are_reviewed_too() -> None:
     access = Access(Reviews(), "n")  # type: ignore[arg-type]
-    denied = await access.check(Asker("bob"), {}, "GET", "/pods")
+    denied = await access.check(UserInfo("bob"), {}, "GET", "/pods")
     assert denied is not None and denied.code == 403
     assert denied.message == "Forbidden (user=bob, verb=get, resource=nodes, subresource(s)=[pods proxy])\n"
-    assert await access.check(Asker("prometheus"), {}, "GET", "/metrics") is None
+    assert await access.check(UserInfo("prometheus"), {}, "GET", "/metrics") is None
 
 
 @pytest.mark.parametrize("change", [NodeApi.reload, lambda api: api.revoke("host", 1)])

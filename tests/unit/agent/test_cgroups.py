@@ -131,7 +131,7 @@ def test_with_the_systemd_driver_systemd_manages_the_groups(tmp_path: Path, monk
     scope = tmp_path / path[1:] / "cri-containerd-abc.scope"
     scope.mkdir(parents=True)
     (scope / "memory.current").write_text("7")
-    assert cgroups.accounts(f"{path}/abc").memory == 7
+    assert cgroups.counters(f"{path}/abc").memory == 7
     emptied(scope)
     cgroups.remove_node("id")
     assert calls[2:] == ["stop knarrid.slice"] and not list(units.iterdir())

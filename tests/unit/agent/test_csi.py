@@ -69,8 +69,8 @@ class Node:
 
     async def start_agent(self) -> None:
         self.csi, self._tasks = CsiManager(self.client, self.name, self.root, self.root / "pods"), TaskSet("node")
-        self.csi.seen(await self.client.get(NODES, self.name))
-        sink = ObjectSink(lambda _event, node, _before: self.csi.seen(node))
+        self.csi.on_update(await self.client.get(NODES, self.name))
+        sink = ObjectSink(lambda _event, node, _before: self.csi.on_update(node))
         watch = Informer(self.client, NODES, sink, field_selector=f"metadata.name={self.name}")
         for run in (watch.run, self.csi.run_registration, self.csi.run_reports):
             self._tasks.spawn(run())

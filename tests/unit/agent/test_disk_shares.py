@@ -18,7 +18,9 @@ KIB = 1 << 10
 
 @pytest.fixture
 async def node(tmp_path, monkeypatch, request):
-    monkeypatch.setattr("knarr.agent.node.housekeeping.filesystem", lambda _: (Seen(0, 4000 * KIB), Seen(0, 200)))
+    monkeypatch.setattr(
+        "knarr.agent.node.housekeeping.measure_filesystem", lambda _: (Seen(0, 4000 * KIB), Seen(0, 200))
+    )
     monkeypatch.setattr("knarr.agent.node.housekeeping.SCAN_WAIT_SECONDS", 120)
     signal = getattr(request, "param", "nodefs.available")
     async with TestNode(tmp_path, "hollow", eviction_hard={signal: "10%"}) as made:
@@ -44,7 +46,7 @@ async def start(node, namespace, size_kib, priority=0):
 
 
 async def evicted(node):
-    await node.agent.keeper.look()
+    await node.agent.keeper.check()
     return [worker.pod["metadata"]["namespace"] for worker in node.agent.workers.values() if worker._rejection]
 
 

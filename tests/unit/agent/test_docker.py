@@ -128,9 +128,9 @@ async def test_a_failure_among_progress_lines_is_raised(field: bytes, tmp_path: 
 
 
 def test_the_systemd_driver_gets_the_name_of_a_slice() -> None:
-    assert convert.parent_for("systemd", "/a.slice/a-pod1.slice") == "a-pod1.slice"
-    assert convert.parent_for("systemd", "/a/pod1") == ""
-    assert convert.parent_for("cgroupfs", "/a/pod1") == "/a/pod1"
+    assert convert.docker_cgroup_parent("systemd", "/a.slice/a-pod1.slice") == "a-pod1.slice"
+    assert convert.docker_cgroup_parent("systemd", "/a/pod1") == ""
+    assert convert.docker_cgroup_parent("cgroupfs", "/a/pod1") == "/a/pod1"
 
 
 @pytest.mark.parametrize(

@@ -251,7 +251,7 @@ async def test_the_node_lists_every_loaded_image(tmp_path: Path, monkeypatch: py
     async with TestNode(tmp_path, "hollow") as node:
         assert node.agent is not None
         monkeypatch.setattr(node.agent.runtime, "images", AsyncMock(return_value=images))
-        await node.agent.node.tell_loaded({image.tags[0]: f"web@{image.id}" for image in images})
+        await node.agent.node.report_loaded_images({image.tags[0]: f"web@{image.id}" for image in images})
         assert len(node.agent.node.node["status"]["images"]) == 60
 
 
@@ -263,7 +263,7 @@ async def test_extended_resources_in_the_capacity_become_allocatable(tmp_path: P
             own = {name: value for name, value in there["status"]["capacity"].items() if "/" not in name}
             node.api.put("nodes", {**there, "status": {**there["status"], "capacity": own | extended}})
             await node.agent.node.read()
-            node.agent.node.look()
+            node.agent.node.request_update()
 
             def offered() -> dict[str, str]:
                 found = (node.api.get("nodes", NODE) or {})["status"]["allocatable"]

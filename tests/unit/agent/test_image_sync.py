@@ -16,7 +16,7 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr.agent import AgentError
 from knarr.agent.images.store import DockerStore
-from knarr.agent.images.sync import Entry, Known, LoadedImages, entries, url_of, verify
+from knarr.agent.images.sync import Entry, LoadedImages, LocalImages, entries, url_of, verify
 from knarr.agent.images.sync_status import transfers_of
 from knarr.containerd import ArchiveError
 from knarr.containerd.archive import read
@@ -136,13 +136,13 @@ async def test_a_download_ends_when_it_is_far_larger_than_its_image(tmp_path, mo
 
 def test_a_node_knows_the_images_that_an_earlier_version_wrote_down(tmp_path: Path) -> None:
     path = tmp_path / "known.json"
-    assert Known.read(path) == {}
+    assert LocalImages.read(path) == {}
     path.write_text("")  # after a power cut
-    assert Known.read(path) == {}
+    assert LocalImages.read(path) == {}
     path.write_text('["a:1"]')
-    assert Known.read(path) == {"a:1": ("", "")}
+    assert LocalImages.read(path) == {"a:1": ("", "")}
     path.write_text('{"a:1": ["sha256:1", "sha256:2"]}')
-    assert Known.read(path) == {"a:1": ("sha256:1", "sha256:2")}
+    assert LocalImages.read(path) == {"a:1": ("sha256:1", "sha256:2")}
 
 
 async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
@@ -172,8 +172,8 @@ async def test_each_image_is_fetched_once_and_a_failure_costs_only_that_image(
     store.present.return_value, store.image_id.return_value = {}, "sha256:1"
     store.load.side_effect = [AgentError("the disk is full"), {}]
     images = LoadedImages(client, "n", store, tmp_path, AsyncMock(return_value=["peer"]), fetch, tell)
-    images._listed("ADDED", {"data": {str(number): entry.text() for number, entry in enumerate(listed)}}, None)
-    assert not await images._settle()
+    images._on_list_change("ADDED", {"data": {str(number): entry.text() for number, entry in enumerate(listed)}}, None)
+    assert not await images._reconcile()
     assert fetched == list(archives)
     store.tag.assert_any_await("r.io/web:2", "r.io/web:1")
     tell.assert_awaited_with({entry.name: entry.reference for entry in listed[2:]})
@@ -202,7 +202,7 @@ async def test_an_image_that_another_program_removed_is_fetched_again(
         return []
 
     images = LoadedImages(AsyncMock(), "n", store, tmp_path, peers, AsyncMock(), AsyncMock())
-    images._listed("ADDED", {"data": {entry.key: entry.text()}}, None)
+    images._on_list_change("ADDED", {"data": {entry.key: entry.text()}}, None)
     running = asyncio.create_task(images.run())
     assert await asyncio.wait_for(asked.wait(), DEADLINE_SECONDS)
     running.cancel()

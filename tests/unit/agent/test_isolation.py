@@ -10,18 +10,20 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.pods.container_start import ContainerStarter
 from knarr.agent.pods.env import ConfigError
-from knarr.agent.pods.isolation import RECURSIVE_MOUNTS, Support, enforce, thermal_paths
+from knarr.agent.pods.isolation import RECURSIVE_MOUNTS, IsolationSupport, enforce, thermal_paths
 from knarr.agent.pods.podspec import NodeFacts, container_spec
 from knarr.agent.pods.security import APPARMOR_ANNOTATION
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import ContainerSpec, Image, Mount, RuntimeCallError, SandboxSpec
 from knarr.agent.runtime.cri import container_config
 
-NOTHING = Support()
-EVERYTHING = Support(apparmor=True, host_selinux=True, runtime_selinux=True, recursive_readonly=True)
+NOTHING = IsolationSupport()
+EVERYTHING = IsolationSupport(apparmor=True, host_selinux=True, runtime_selinux=True, recursive_readonly=True)
 
 
-def request(support: Support, own: Any = None, recursive: str = "Disabled", annotation: str = "", **spec: Any) -> Any:
+def request(
+    support: IsolationSupport, own: Any = None, recursive: str = "Disabled", annotation: str = "", **spec: Any
+) -> Any:
     mount = {"name": "v", "mountPath": "/v", "readOnly": True, "recursiveReadOnly": recursive}
     container = {"name": "c", "securityContext": own, "volumeMounts": [mount]}
     metadata = {"name": "p", "namespace": "n", "uid": "u", "annotations": {f"{APPARMOR_ANNOTATION}c": annotation}}
@@ -43,12 +45,14 @@ def profile(name: str) -> dict[str, Any]:
         (NOTHING, {"own": profile("a")}, "AppArmor is not enabled"),
         (NOTHING, {"annotation": "runtime/default"}, "AppArmor is not enabled"),
         (NOTHING, {"securityContext": {"seLinuxOptions": {"type": "web_t"}}}, "not enabled on the host"),
-        (Support(host_selinux=True), {"own": {"seLinuxOptions": {"level": "s0"}}}, "in the container runtime"),
+        (IsolationSupport(host_selinux=True), {"own": {"seLinuxOptions": {"level": "s0"}}}, "in the container runtime"),
         (NOTHING, {"securityContext": {"supplementalGroupsPolicy": "Strict"}}, "Strict is not supported"),
         (NOTHING, {"recursive": "Enabled"}, "not supported by the runtime"),
     ],
 )
-def test_isolation_that_the_node_lacks_is_rejected(support: Support, fields: dict[str, Any], reason: str) -> None:
+def test_isolation_that_the_node_lacks_is_rejected(
+    support: IsolationSupport, fields: dict[str, Any], reason: str
+) -> None:
     with pytest.raises(ConfigError, match=reason):
         request(support, **fields)
 
@@ -94,6 +98,6 @@ async def test_a_name_conflict_removes_only_the_pods_own_container() -> None:
 def test_thermal_counters_are_masked_like_the_other_paths(tmp_path: Path, privileged: bool) -> None:
     for name in ("cpu0/thermal_throttle", "cpu1", "cpufreq/thermal_throttle"):
         (tmp_path / name).mkdir(parents=True)
-    made = request(Support(masked_paths=thermal_paths(tmp_path)), {"privileged": privileged})
+    made = request(IsolationSupport(masked_paths=thermal_paths(tmp_path)), {"privileged": privileged})
     thermal = [path for path in made.linux.security_context.masked_paths if "thermal" in path]
     assert thermal == ([] if privileged else [str(tmp_path / "cpu0/thermal_throttle")])

@@ -20,15 +20,15 @@ from knarr.agent.pods import isolation, resize, step
 from knarr.agent.pods.admission import admit
 from knarr.agent.pods.container_start import ContainerStarter, StartFailed
 from knarr.agent.pods.env import Sources
-from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection
+from knarr.agent.pods.observed import Failure, ObservedState, ProbeState, Rejection
 from knarr.agent.pods.podspec import NodeFacts, every_container
 from knarr.agent.pods.resources import container_limits, pod_limits
-from knarr.agent.pods.status import RESIZE, Host, is_own, pod_status
+from knarr.agent.pods.status import RESIZE_CONDITIONS, Host, is_own, pod_status
 from knarr.agent.pools import Pools
 from knarr.agent.runtime import Container, ContainerState, Image, Sandbox
 from knarr.agent.runtime.cri import container_config, sandbox_config
 from knarr.agent.runtime.hollow import HollowRuntime
-from knarr.agent.volumes import Context, PodVolumes, Token, unused
+from knarr.agent.volumes import Context, PodVolumes, Token, unused_volumes
 from knarr.kits.text.quantity import quantity
 from knarr.kits.text.timestamps import seconds_or_zero
 
@@ -166,7 +166,7 @@ def kernel(monkeypatch):
     monkeypatch.setattr(os, "chown", kernel.chown)
     monkeypatch.setattr(os, "fchown", kernel.chown)
     monkeypatch.setattr(mounts, "mount", kernel.mount)
-    monkeypatch.setattr(isolation, "_host_support", isolation.Support)
+    monkeypatch.setattr(isolation, "_host_support", isolation.IsolationSupport)
     umask = os.umask(0o022)
     yield kernel
     os.umask(umask)
@@ -207,7 +207,7 @@ async def start(name, directory, kernel):
     (directory / HOST.name / name).chmod(0o777)
     sources = replace(facts.sources, config_maps={**facts.sources.config_maps, "kube-root-ca.crt": ROOT_CA})
     volumes = PodVolumes(Context(pod, facts.pods_dir / "UID", lambda: sources, token, volume_of))
-    errors = constant(await volumes.setup(unused(pod)))
+    errors = constant(await volumes.setup(unused_volumes(pod)))
     failed_mounts = [
         event.partition(" failed for volume ")[2] for event in expected["events"] if "SetUp failed" in event
     ]
@@ -217,7 +217,7 @@ async def start(name, directory, kernel):
     runtime = RecordingRuntime()
     starter = ContainerStarter(runtime, Images(runtime), volumes, Pools())
     starter.prepare_pod(pod, facts)
-    box = starter.box(pod, facts, 0)
+    box = starter.sandbox_request(pod, facts, 0)
     yield "sandbox request", expected["sandbox"]["request"], constant(as_json(sandbox_config(box)))
     sandbox = replace(await runtime.sandbox(await runtime.run_sandbox(box)), ips=facts.sources.pod_ips)
     for container in every_container(pod):
@@ -264,7 +264,7 @@ def cgroup_values(limits):
 def test_cgroups_have_kubelets_values_also_after_a_resize():
     found, count = [], 0
     for name, observation, _ in observations():
-        pod = resize.as_allocated(observation["pod"], resize.allocated(observation["pod"]))
+        pod = resize.as_allocated(observation["pod"], resize.allocated_resources(observation["pod"]))
         groups = {"cgroup": (observation, pod_limits(pod))}
         for container in every_container(pod):
             kubelet = observation.get("containers", {}).get(container["name"], {})
@@ -308,7 +308,7 @@ def observed_of(observation):
         for each in reversed(observation["runtime"]["sandboxes"])
     ]
     has_ended = status["phase"] in ("Succeeded", "Failed")
-    return Observed(
+    return ObservedState(
         sandboxes=tuple(sandboxes),
         containers=containers,
         probes=probes,
@@ -320,7 +320,7 @@ def observed_of(observation):
         rejection=Rejection(status["reason"], status["message"]) if "reason" in status else None,
         volumes_failed=not sandboxes and not has_ended,
         cleaned=has_ended,
-        resize=tuple(each for each in status.get("conditions", ()) if each["type"] in RESIZE),
+        resize=tuple(each for each in status.get("conditions", ()) if each["type"] in RESIZE_CONDITIONS),
     )
 
 
@@ -332,7 +332,7 @@ def test_the_runtimes_state_gives_kubelets_status_and_no_further_action():
         expected, observed = observation["pod"]["status"], observed_of(observation)
         foreign = [each for each in expected.get("conditions", ()) if not is_own(each)]
         own = [each for each in before.get("conditions", ()) if is_own(each)]
-        pod = resize.as_allocated(observation["pod"], resize.allocated(observation["pod"]))
+        pod = resize.as_allocated(observation["pod"], resize.allocated_resources(observation["pod"]))
         pod = pod | {"status": before | {"conditions": [*own, *foreign]}}
         status = pod_status(pod, observed, Host((NODE_IP,)), seconds_or_zero(TIME))
         found += (

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from knarr.agent.node.leftovers import removals, remove_results
+from knarr.agent.node.leftovers import removal_arguments, remove_results
 
 NETWORK = "knarr0"
 SHARED = """*nat
@@ -34,11 +34,14 @@ def chains(calls: list[list[str]], flag: str) -> set[str]:
 
 
 def test_an_empty_table_needs_nothing() -> None:
-    assert removals("", NETWORK) == [] and removals("*nat\n:PREROUTING ACCEPT [0:0]\nCOMMIT\n", NETWORK) == []
+    assert (
+        removal_arguments("", NETWORK) == []
+        and removal_arguments("*nat\n:PREROUTING ACCEPT [0:0]\nCOMMIT\n", NETWORK) == []
+    )
 
 
 def test_the_chains_of_portmap_go_when_no_port_is_mapped() -> None:
-    calls = removals(SHARED, NETWORK)
+    calls = removal_arguments(SHARED, NETWORK)
     shared = {"CNI-HOSTPORT-DNAT", "CNI-HOSTPORT-MASQ", "CNI-HOSTPORT-SETMARK"}
     assert chains(calls, "-F") == chains(calls, "-X") == shared
     assert ["-D", "PREROUTING", "-m", "addrtype", "--dst-type", "LOCAL", "-j", "CNI-HOSTPORT-DNAT"] in calls
@@ -48,17 +51,17 @@ def test_the_chains_of_portmap_go_when_no_port_is_mapped() -> None:
 
 
 def test_they_stay_while_somebody_maps_a_port() -> None:
-    assert removals(SHARED + MAPPED, NETWORK) == []
+    assert removal_arguments(SHARED + MAPPED, NETWORK) == []
 
 
 def test_a_port_that_our_network_still_maps_goes_too() -> None:
-    assert chains(removals(SHARED + OUR_PORT, NETWORK), "-X") == {
+    assert chains(removal_arguments(SHARED + OUR_PORT, NETWORK), "-X") == {
         "CNI-DN-eeee",
         "CNI-HOSTPORT-DNAT",
         "CNI-HOSTPORT-MASQ",
         "CNI-HOSTPORT-SETMARK",
     }
-    calls = removals(SHARED + MAPPED + OUR_PORT, NETWORK)
+    calls = removal_arguments(SHARED + MAPPED + OUR_PORT, NETWORK)
     assert chains(calls, "-X") == {"CNI-DN-eeee"}
     (rule,) = (call for call in calls if call[0] == "-D")
     assert rule[1] == "CNI-HOSTPORT-DNAT" and rule[-1] == "CNI-DN-eeee"

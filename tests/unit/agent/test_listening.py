@@ -33,11 +33,11 @@ def test_a_node_reports_the_ports_that_others_can_reach(monkeypatch: pytest.Monk
 
 def test_the_names_of_logs_and_who_may_have_a_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     pod = {"metadata": {"name": "web-1", "namespace": "d", "uid": "u"}}
-    name, target = kubelet_directories.link(pod, Container("abc", "s", "c", 2, ContainerState.RUNNING, 1))
+    name, target = kubelet_directories.log_link(pod, Container("abc", "s", "c", 2, ContainerState.RUNNING, 1))
     assert (name, target) == ("web-1_d_c-abc.log", "/var/log/pods/d_web-1_u/c/2.log")
     monkeypatch.setattr(kubelet_directories, "LINKS", tmp_path)
-    kubelet_directories.keep_links({name: target, "old.log": "/x"})
-    kubelet_directories.keep_links({name: target})
+    kubelet_directories.sync_log_links({name: target, "old.log": "/x"})
+    kubelet_directories.sync_log_links({name: target})
     assert [path.name for path in tmp_path.iterdir()] == [name] and str((tmp_path / name).readlink()) == target
     assert kubelet_directories.is_free(tmp_path) and kubelet_directories.is_free(tmp_path / "none"), (
         "a dead link is nobody's"
@@ -51,6 +51,6 @@ def test_log_links_of_another_kubelet_stay(tmp_path: Path, monkeypatch: pytest.M
     (tmp_path / "file").touch()
     (tmp_path / "other.log").symlink_to(tmp_path / "file")
     pod = {"metadata": {"name": "p" * 200, "namespace": "d", "uid": "u"}}
-    name, target = kubelet_directories.link(pod, Container("a" * 64, "s", "c", 2, ContainerState.RUNNING, 1))
-    kubelet_directories.keep_links({name: target})
+    name, target = kubelet_directories.log_link(pod, Container("a" * 64, "s", "c", 2, ContainerState.RUNNING, 1))
+    kubelet_directories.sync_log_links({name: target})
     assert {path.name for path in tmp_path.iterdir()} == {"file", "other.log", name}

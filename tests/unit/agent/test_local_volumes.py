@@ -156,7 +156,7 @@ async def test_the_node_lists_its_volumes_again_if_the_list_is_lost(tmp_path: Pa
         await until(lambda: client.patch.await_count == 1)
         local.open(local.default / "pvc-2", Record(), was_created=False)
         await until(lambda: client.patch.await_count == 2)
-        report.seen({"metadata": {}})
+        report.on_update({"metadata": {}})
         await until(lambda: client.patch.await_count == 3)
     finally:
         running.cancel()

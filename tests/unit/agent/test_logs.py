@@ -16,8 +16,8 @@ from knarr.agent.server.logs import (
     SETTLE_SECONDS,
     LogOptions,
     Readers,
-    is_due,
     last_lines,
+    needs_rotation,
     parse_line,
     read,
     rotate,
@@ -105,13 +105,13 @@ async def test_follow_goes_on_over_a_rotation_until_the_container_ends(log: Path
 
 def test_a_full_log_is_not_rotated_while_the_runtime_may_write_to_the_previous_one(log: Path) -> None:
     size = log.stat().st_size
-    assert is_due(log, size, 0.0) and not is_due(log, size + 1, 0.0)
+    assert needs_rotation(log, size, 0.0) and not needs_rotation(log, size + 1, 0.0)
     rotate(log, 5, 0.0)
     (previous,) = log.parent.iterdir()
     log.write_bytes(previous.read_bytes())
     renamed_at = previous.stat().st_ctime
-    assert not is_due(log, size, renamed_at + SETTLE_SECONDS / 2)
-    assert is_due(log, size, renamed_at + SETTLE_SECONDS + 1)
+    assert not needs_rotation(log, size, renamed_at + SETTLE_SECONDS / 2)
+    assert needs_rotation(log, size, renamed_at + SETTLE_SECONDS + 1)
 
 
 def test_rotation_compresses_and_keeps_the_newest(log: Path) -> None:

@@ -7,7 +7,7 @@ import re
 from typing import Any
 
 import pytest
-from knarr.agent.host.cgroups import Accounts, interfaces
+from knarr.agent.host.cgroups import CgroupCounters, interfaces
 from knarr.agent.host.disk_io import DiskIo
 from knarr.agent.runtime import Container, ContainerSpec, ContainerState, ContainerStats, SandboxSpec
 from knarr.agent.runtime.hollow import HollowRuntime
@@ -31,7 +31,7 @@ USAGE = PodUsage(
     [(CONTAINER, ContainerStats("id", 9 * SECOND, 2 * SECOND, 300, 200, 100, 7))],
     "s",
     "/kubepods/podu",
-    {"id": Accounts(400, 50, 10, 3, SECOND, swap=8, disks=(DiskIo("8:0", 1, 512, 2, 1024),))},
+    {"id": CgroupCounters(400, 50, 10, 3, SECOND, swap=8, disks=(DiskIo("8:0", 1, 512, 2, 1024),))},
     interfaces(NET),
     sandbox_image="pause:1",
 )

@@ -14,7 +14,7 @@ from knarr.agent.host import disk_io
 from knarr.agent.host.cgroups import Cgroups
 from knarr.agent.host.disk_io import DiskIo
 from knarr.agent.runtime import RuntimeCallError
-from knarr.agent.server.handlers import Handlers, Whole
+from knarr.agent.server.handlers import Handlers, Response
 from knarr.agent.volumes import measure
 
 from tests.cluster.agent.node import TestNode
@@ -25,14 +25,14 @@ from tests.support.scrapes import Scrape
 async def scrape(node: TestNode) -> Scrape:
     assert node.agent is not None
     response = await node.agent.handlers.handle("GET", "/metrics", {})
-    assert isinstance(response, Whole) and response.code == 200
+    assert isinstance(response, Response) and response.code == 200
     return Scrape(response.body.decode())
 
 
 async def test_a_runtime_without_statistics_is_a_scrape_error(tmp_path: Path) -> None:
     runtime = Mock(stats=AsyncMock(side_effect=RuntimeCallError("the runtime is down")))
     response = await Handlers(runtime, Mock(), list, Mock(), str, tmp_path).handle("GET", "/metrics/resource", {})
-    assert isinstance(response, Whole) and response.code == 200
+    assert isinstance(response, Response) and response.code == 200
     assert [line for line in response.body.splitlines() if not line.startswith(b"#")] == [b"resource_scrape_error 1"]
 
 
@@ -131,11 +131,11 @@ def test_disk_io_and_swap_are_shown_only_if_the_kernel_counts_them(
     tmp_path: Path, unified: bool, files: dict[str, str]
 ) -> None:
     cgroups = Cgroups(tmp_path, unified)
-    assert (cgroups.accounts("/pod/id").swap, cgroups.accounts("/pod/id").disks) == (None, ())
+    assert (cgroups.counters("/pod/id").swap, cgroups.counters("/pod/id").disks) == (None, ())
     for name, content in files.items():
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(content)
-    accounts = cgroups.accounts("/pod/id")
+    accounts = cgroups.counters("/pod/id")
     assert (accounts.swap, accounts.disks) == (12288, (DiskIo("8:0", 1, 4096, 2, 8192),))
 
 

@@ -165,7 +165,7 @@ async def test_a_slow_scan_of_a_pods_files_does_not_delay_eviction_for_memory(tm
         await node.until_ready("p")
         try:
             async with asyncio.timeout(60):
-                await node.agent.keeper.look()
+                await node.agent.keeper.check()
         finally:
             release.set()
         await until_warned(node, "p", "low on resource: memory")
@@ -228,7 +228,7 @@ async def test_probes_and_hooks_of_a_pod_without_an_address_do_not_reach_the_nod
     node.run("p", {"lifecycle": {"preStop": {"httpGet": {"port": 1}}}})
     await node.until_ready("p")
     [worker] = node.agent.workers.values()
-    worker.saw({}, worker.containers)
+    worker.on_relist({}, worker.containers)
     await until_warned(node, "p", "PreStopHook failed")
     request.assert_not_awaited()
     with pytest.raises(ValueError, match="no IP address"):

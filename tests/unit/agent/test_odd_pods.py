@@ -16,10 +16,10 @@ import yaml
 from knarr import Cluster
 from knarr.agent.pods.env import ConfigError, Sources
 from knarr.agent.pods.podspec import NodeFacts, container_spec, every_container, hosts_file, sandbox_spec
-from knarr.agent.pods.probe_requests import Outcome
+from knarr.agent.pods.probe_requests import ProbeResult
 from knarr.agent.runtime import Image, RuntimeCallError, cri
 from knarr.agent.runtime.docker import convert
-from knarr.agent.server.handlers import Whole
+from knarr.agent.server.handlers import Response
 from knarr.agent.volumes import Context, PodVolumes, Token
 from knarr.apiserver.local import Local
 from knarr.client.protocol import Object
@@ -49,7 +49,7 @@ def pods(server: Local, request: pytest.FixtureRequest) -> list[Object]:
 async def test_the_agent_handles_every_pod_beside_a_good_one(
     pods: list[Object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setattr("knarr.agent.pods.hooks.http_get", AsyncMock(return_value=Outcome(True)))
+    monkeypatch.setattr("knarr.agent.pods.hooks.http_get", AsyncMock(return_value=ProbeResult(True)))
     async with TestNode(tmp_path, "hollow") as node:
         assert node.agent is not None
         node.api.put("configmaps", {"metadata": {"name": "m"}, **DATA})
@@ -64,10 +64,10 @@ async def test_the_agent_handles_every_pod_beside_a_good_one(
         node.run("good", {})
         await node.until_ready("good", 60)
         await node.api.until(lambda: all(map(handled, names)), 60)
-        await node.agent.keeper.look()
+        await node.agent.keeper.check()
         for path in ("/pods", "/stats/summary", "/metrics/resource", "/metrics/cadvisor", "/metrics/probes"):
             response = await node.agent.handlers.handle("GET", path, {})
-            assert isinstance(response, Whole) and response.code == 200, response
+            assert isinstance(response, Response) and response.code == 200, response
         for name in names:
             node.api.delete("pods", name, grace=0)
         await node.api.until(lambda: all(node.api.get("pods", name) is None for name in names))

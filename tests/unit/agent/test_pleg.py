@@ -23,10 +23,10 @@ class Worker:
         self.sandboxes: dict[str, Sandbox] = {}
         self.containers = {f"c-{uid}": container(uid, ContainerState.RUNNING)}
 
-    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
+    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         self.containers = dict(containers)
 
-    def saw_container(self, container: Container) -> None:
+    def on_container_change(self, container: Container) -> None:
         self.containers[container.id] = container
 
 

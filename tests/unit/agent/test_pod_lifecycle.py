@@ -157,7 +157,7 @@ async def test_a_container_in_an_unknown_state_is_stopped_before_the_next_one_st
     await node.until_ready("p")
     (worker,), (container,) = node.agent.workers.values(), await node.agent.runtime.containers()
     stops, created = SlowStops(node), spy(node, "create_container")
-    worker.saw_container(replace(container, state=ContainerState.UNKNOWN))
+    worker.on_container_change(replace(container, state=ContainerState.UNKNOWN))
     await until(lambda: stops.asked)
     assert created.await_count == 0
     stops.done.set()

@@ -9,8 +9,8 @@ from knarr.agent.pods.env import ConfigError, Sources, environment
 from knarr.agent.pods.podspec import (
     dns,
     hosts_file,
+    object_references,
     parse_resolv_conf,
-    referenced,
     sandbox_spec,
     subpath,
 )
@@ -105,4 +105,4 @@ def test_references_are_all_found() -> None:
         imagePullSecrets=[{"name": "f"}],
     )
     kinds = {"a": "Secret", "b": "ConfigMap", "c": "Secret", "d": "ConfigMap", "e": "Secret", "f": "Secret"}
-    assert referenced(subject) == {(kind, name) for name, kind in kinds.items()}
+    assert object_references(subject) == {(kind, name) for name, kind in kinds.items()}

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 from knarr.agent.images import garbage_collection
-from knarr.agent.images.garbage_collection import Record
+from knarr.agent.images.garbage_collection import ImageRecord
 from knarr.agent.node import pressure
 from knarr.agent.node.pressure import MEMORY, PIDS, THRESHOLDS, Pressures, Seen, Usage
 from knarr.agent.runtime import Image
@@ -32,7 +32,7 @@ def pod(name: str, priority: int = 0, **resources: Any) -> dict[str, Any]:
     ],
 )
 def test_which_thresholds_are_met(seen: dict[str, Seen], expected: list[str]) -> None:
-    assert pressure.met(THRESHOLDS, ROOMY | seen) == expected
+    assert pressure.signals_below_threshold(THRESHOLDS, ROOMY | seen) == expected
 
 
 def test_a_pressure_is_told_for_five_minutes() -> None:
@@ -62,7 +62,7 @@ def test_the_order_in_which_pods_go() -> None:
 
 def test_the_words_of_an_eviction() -> None:
     usage = Usage(pod("p", requests={"memory": "10Mi"}), {"c": 20 * MI})
-    assert pressure.message(MEMORY, THRESHOLDS, {MEMORY: Seen(50 * MI, 1000 * MI)}, usage) == (
+    assert pressure.eviction_message(MEMORY, THRESHOLDS, {MEMORY: Seen(50 * MI, 1000 * MI)}, usage) == (
         "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. "
         "Container c was using 20Mi, request is 10Mi, has larger consumption of memory. "
     )
@@ -78,12 +78,12 @@ def test_the_words_of_an_eviction() -> None:
 )
 def test_a_pod_beyond_its_ephemeral_storage(disk: int, volumes: int, expected: str) -> None:
     limited = pod("p", limits={"ephemeral-storage": "2Mi"})
-    assert pressure.over_limit(Usage(limited, {}, {"c": disk}, volumes)) == (
+    assert pressure.exceeded_limit(Usage(limited, {}, {"c": disk}, volumes)) == (
         ("ephemeralpodfs.limit", expected) if expected else None
     )
     limited["spec"]["containers"].append({"name": "free"})
     alone = ("ephemeralcontainerfs.limit", 'Container c exceeded its local ephemeral storage limit "2Mi". ')
-    assert pressure.over_limit(Usage(limited, {}, {"c": disk}, volumes)) == (alone if disk > 2 * MI else None)
+    assert pressure.exceeded_limit(Usage(limited, {}, {"c": disk}, volumes)) == (alone if disk > 2 * MI else None)
 
 
 def test_whom_a_node_under_pressure_still_takes() -> None:
@@ -97,25 +97,25 @@ def test_whom_a_node_under_pressure_still_takes() -> None:
         (tolerant, True, False),
         (critical, True, True),
     ):
-        assert (pressure.refusal(one, ["MemoryPressure"]) is None) is memory
-        assert (pressure.refusal(one, ["DiskPressure"]) is None) is disk
-        assert pressure.refusal(one, []) is None
-    refused = pressure.refusal(plain, ["DiskPressure", "MemoryPressure"])
+        assert (pressure.check_admission(one, ["MemoryPressure"]) is None) is memory
+        assert (pressure.check_admission(one, ["DiskPressure"]) is None) is disk
+        assert pressure.check_admission(one, []) is None
+    refused = pressure.check_admission(plain, ["DiskPressure", "MemoryPressure"])
     assert refused is not None and refused.message == "The node had condition: [DiskPressure MemoryPressure]. "
 
 
 def test_images_go_from_the_longest_unused_until_there_is_room() -> None:
-    assert garbage_collection.to_free(Seen(16, 100)) == 0
-    assert garbage_collection.to_free(Seen(15, 100)) == 5
+    assert garbage_collection.bytes_to_free(Seen(16, 100)) == 0
+    assert garbage_collection.bytes_to_free(Seen(15, 100)) == 5
     images = [Image(name, (name,), size=10) for name in ("new", "used", "older", "old", "loaded")]
     images.append(Image("pause", size=10, pinned=True))
-    records = {image.id: Record(0.0, 0.0) for image in images}
-    records |= {"new": Record(950.0, 0.0), "older": Record(0.0, 5.0), "old": Record(0.0, 6.0)}
-    records = garbage_collection.recorded(records, images, {"used"}, 1000.0)
+    records = {image.id: ImageRecord(0.0, 0.0) for image in images}
+    records |= {"new": ImageRecord(950.0, 0.0), "older": ImageRecord(0.0, 5.0), "old": ImageRecord(0.0, 6.0)}
+    records = garbage_collection.update_records(records, images, {"used"}, 1000.0)
     assert records["used"].used == 1000.0
 
     def gone(wanted: float) -> list[str]:
-        return [image.id for image in garbage_collection.chosen(images, records, {"loaded"}, wanted, 1000.0)]
+        return [image.id for image in garbage_collection.select_images(images, records, {"loaded"}, wanted, 1000.0)]
 
     assert gone(1) == ["older"] and gone(11) == ["older", "old"] and gone(1e9) == ["older", "old"]
 

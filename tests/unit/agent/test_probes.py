@@ -9,7 +9,7 @@ from typing import Any, cast
 from unittest.mock import AsyncMock
 
 import pytest
-from knarr.agent.pods.probe_requests import Outcome, grpc_health
+from knarr.agent.pods.probe_requests import ProbeResult, grpc_health
 from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult, Runtime
 
@@ -81,4 +81,4 @@ async def test_a_grpc_probe_tries_to_connect_until_its_timeout() -> None:
         port = closed.getsockname()[1]
         outcome = await grpc_health("127.0.0.1", port, "", 0.1)
     text = f'timeout: failed to connect service "127.0.0.1:{port}" within 0.1s: context deadline exceeded'
-    assert outcome == Outcome(False, text)
+    assert outcome == ProbeResult(False, text)

@@ -77,23 +77,23 @@ async def test_what_others_overwrite_is_taken_back_once() -> None:
     reporter = Reporter(api, api.pod)  # type: ignore[arg-type]
     task = asyncio.create_task(reporter.run())
     reporter.offer(running("True"))
-    await reporter.flushed()
+    await reporter.flush()
     old = copy.deepcopy(api.pod)
-    reporter.seen(api.write({"conditions": [{"type": "Ready", "status": "False"}]}))
-    await reporter.flushed()
+    reporter.on_update(api.write({"conditions": [{"type": "Ready", "status": "False"}]}))
+    await reporter.flush()
     assert normal(api.pod["status"]) == running("True") and len(api.patches) == 2
     for echo in (old, api.pod, api.write({"message": "another's field"})):
-        reporter.seen(echo)
-        await reporter.flushed()
+        reporter.on_update(echo)
+        await reporter.flush()
     assert len(api.patches) == 2, "neither an old revision, nor one's own, nor what does not matter is answered"
-    reporter.seen(api.write({"phase": "Failed"}))
-    await reporter.flushed()
+    reporter.on_update(api.write({"phase": "Failed"}))
+    await reporter.flush()
     assert len(api.patches) == 2, "a pod that has ended stays so"
     task.cancel()
 
 
 async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("knarr.agent.pods.status_reporter.STEP_SECONDS", 3600)
+    monkeypatch.setattr("knarr.agent.pods.status_reporter.PROGRESS_DELAY_SECONDS", 3600)
     monkeypatch.setattr("knarr.agent.pods.status_reporter.INTERVAL_SECONDS", 2)
     api = OneObject()
     reporter = Reporter(api, api.pod)  # type: ignore[arg-type]
@@ -104,7 +104,7 @@ async def test_steps_on_the_way_are_one_write_and_the_last_is_always_made(monkey
     reporter.offer(running("True"))
     await until(lambda: api.patches)
     assert len(api.patches) == 1 and api.pod["status"]["phase"] == "Running", "what is waited for goes at once"
-    monkeypatch.setattr("knarr.agent.pods.status_reporter.STEP_SECONDS", 2)
+    monkeypatch.setattr("knarr.agent.pods.status_reporter.PROGRESS_DELAY_SECONDS", 2)
     for n in range(5):
         reporter.offer(running("True", message=str(n)))
         await asyncio.sleep(0)

@@ -40,7 +40,7 @@ def pod(cpu: str, **status: Any) -> dict[str, Any]:
 )
 def test_what_hinders(cpu: str, taken: int, expected: tuple[str, str] | None) -> None:
     others = [Demands((taken, 0, 0), frozenset())]
-    assert resize.hindrance(pod(cpu), NODE, others) == expected
+    assert resize.check_resize(pod(cpu), NODE, others) == expected
 
 
 def test_an_agent_that_begins_anew_knows_what_was_given_from_the_status() -> None:
@@ -51,7 +51,7 @@ def test_an_agent_that_begins_anew_knows_what_was_given_from_the_status() -> Non
         "allocatedResources": {"cpu": "0.2", "memory": "32Mi"},
     }
     wanted = pod("500m", containerStatuses=[entry])
-    given = resize.allocated(wanted)
+    given = resize.allocated_resources(wanted)
     assert given["c"]["requests"]["cpu"] == "0.2"
     seen = resize.as_allocated(wanted, given)
     assert seen["spec"]["containers"][0]["resources"] == given["c"] and wanted == pod("500m", containerStatuses=[entry])
@@ -60,8 +60,8 @@ def test_an_agent_that_begins_anew_knows_what_was_given_from_the_status() -> Non
 
 def test_who_is_restarted_and_how_much_room_there_is_meanwhile() -> None:
     container = {"resources": asks("1"), "resizePolicy": [{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]}
-    assert resize.restarts(container, asks("2")) and not resize.restarts(container, asks("1", "64Mi"))
-    assert resize.widest(Limits(2, 100, 10, 5), Limits(4, 50, 10, 0)) == Limits(4, 100, 10, 0)
+    assert resize.needs_restart(container, asks("2")) and not resize.needs_restart(container, asks("1", "64Mi"))
+    assert resize.max_limits(Limits(2, 100, 10, 5), Limits(4, 50, 10, 0)) == Limits(4, 100, 10, 0)
 
 
 async def test_hollow_pods_are_resized_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ import pytest
 from knarr.agent.server import dispatch, shares
 from knarr.agent.server.access import Access
 from knarr.agent.server.dispatch import Bridge
-from knarr.agent.server.handlers import Chunks, Upgrade, Whole
+from knarr.agent.server.handlers import Chunks, Response, Upgrade
 
 
 class Call:
@@ -62,9 +62,9 @@ class FakeHandlers:
     def __init__(self) -> None:
         self.closed = False
 
-    async def handle(self, method: str, path: str, query: dict[str, list[str]]) -> Whole | Chunks | Upgrade:
+    async def handle(self, method: str, path: str, query: dict[str, list[str]]) -> Response | Chunks | Upgrade:
         if path.endswith("/whole"):
-            return Whole(201, "text/plain", repr(query).encode())
+            return Response(201, "text/plain", repr(query).encode())
         if path.endswith("/upgrade"):
             return Upgrade("http://x")
         return Chunks("text/plain", self._pieces())

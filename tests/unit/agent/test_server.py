@@ -11,10 +11,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.local_volumes import LocalVolumes
-from knarr.agent.pods.podspec import AGENT, NodeFacts
+from knarr.agent.pods.podspec import AGENT_LABEL, NodeFacts
 from knarr.agent.runtime import Container, ContainerSpec, ContainerState, SandboxSpec
 from knarr.agent.runtime.hollow import HollowRuntime
-from knarr.agent.server.handlers import Chunks, Handlers, Whole
+from knarr.agent.server.handlers import Chunks, Handlers, Response
 
 RUNNING = {"running": {}}
 EXITED = ContainerState.EXITED
@@ -68,7 +68,7 @@ async def test_which_container_s_log(
         if isinstance(answer, Chunks):
             assert b"".join([piece async for piece in answer.chunks]) == expected.encode() + b"\n"
         else:
-            assert isinstance(answer, Whole) and answer.code == 400
+            assert isinstance(answer, Response) and answer.code == 400
             assert expected in answer.body.decode()
 
 
@@ -83,14 +83,14 @@ async def test_the_newest_pod_of_a_name_is_meant(tmp_path: Path, order: tuple[in
     pods = [cast(Any, view(second)) for second in order]
     handlers = Handlers(nothing, nothing, lambda: pods, nothing, nothing, tmp_path)
     answer = await handlers.handle("POST", "/exec/ns/p/c2", {})
-    assert isinstance(answer, Whole) and "is waiting to start" in answer.body.decode()
+    assert isinstance(answer, Response) and "is waiting to start" in answer.body.decode()
 
 
 @pytest.mark.parametrize("request_line", ["DELETE /exec/ns/p/c", "POST /pods", "PUT /containerLogs/ns/p/c", "POST /"])
 async def test_a_path_accepts_only_its_methods(tmp_path: Path, request_line: str) -> None:
     nothing = cast(Any, None)
     answer = await Handlers(nothing, nothing, lambda: [], nothing, nothing, tmp_path).handle(*request_line.split(), {})
-    assert isinstance(answer, Whole) and answer.code == 405
+    assert isinstance(answer, Response) and answer.code == 405
 
 
 async def test_only_released_volumes_of_its_own_are_removed(tmp_path: Path) -> None:
@@ -104,7 +104,7 @@ async def test_only_released_volumes_of_its_own_are_removed(tmp_path: Path) -> N
     handlers.read_node = AsyncMock(return_value={"metadata": {"annotations": {"released.knarr.dev/pvc-1": "true"}}})
     for name, code in (("..", 400), ("pvc-2", 403), ("pvc-1", 200), ("pvc-1", 200)):
         answer = await handlers.handle("POST", f"/volumes/{name}/remove", {})
-        assert isinstance(answer, Whole) and answer.code == code, name
+        assert isinstance(answer, Response) and answer.code == code, name
     assert not folder.exists() and (tmp_path / "other").exists() and folder.with_name("pvc-2").exists()
 
 
@@ -112,7 +112,7 @@ async def test_running_pods_are_those_of_the_runtime(tmp_path: Path) -> None:
     runtime = HollowRuntime()
 
     async def start(name: str, agent: str) -> tuple[str, list[str]]:
-        spec = SandboxSpec(name, "ns", f"uid-{name}", 0, labels={AGENT: agent})
+        spec = SandboxSpec(name, "ns", f"uid-{name}", 0, labels={AGENT_LABEL: agent})
         sandbox = await runtime.run_sandbox(spec)
         specs = [ContainerSpec(each, 0, "i", labels=spec.labels) for each in ("ends", "stays")]
         containers = [await runtime.create_container(sandbox, each, spec) for each in specs]
@@ -125,7 +125,7 @@ async def test_running_pods_are_those_of_the_runtime(tmp_path: Path) -> None:
     await start("foreign", "other")
     facts, nothing = NodeFacts("own", "n", (), 1 << 30, tmp_path, tmp_path), cast(Any, None)
     answer = await Handlers(runtime, lambda: facts, list, nothing, nothing, tmp_path).handle("GET", "/runningpods/", {})
-    assert isinstance(answer, Whole)
+    assert isinstance(answer, Response)
     [pod] = json.loads(answer.body)["items"]
     assert pod["metadata"] == {"name": "runs", "namespace": "ns", "uid": "uid-runs"}
     assert [each["name"] for each in pod["spec"]["containers"]] == ["stays"]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 from knarr.agent.pods import step as steps
-from knarr.agent.pods.observed import Failure, Observed, ProbeState, Rejection
+from knarr.agent.pods.observed import Failure, ObservedState, ProbeState, Rejection
 from knarr.agent.pods.status import Host, pod_status
 
 from tests.unit.agent.test_step import EXITED, NOW, box, init, pod, ran, seen
@@ -25,8 +25,8 @@ def reasons(subject):
 
 
 def test_a_rejected_pod_keeps_its_status() -> None:
-    rejected = after(pod(), Observed(rejection=Rejection("OutOfpods", "full")))
-    assert pod_status(rejected, Observed(), HOST, NOW + 1) == rejected["status"]
+    rejected = after(pod(), ObservedState(rejection=Rejection("OutOfpods", "full")))
+    assert pod_status(rejected, ObservedState(), HOST, NOW + 1) == rejected["status"]
 
 
 def test_a_pod_that_is_deleted_before_it_has_run_fails() -> None:
@@ -35,7 +35,7 @@ def test_a_pod_that_is_deleted_before_it_has_run_fails() -> None:
     ended = after(pod(deleted=True), pulling, replace(pulling, sandboxes=(box(ready=False),), cleaned=True))
     assert (ended["status"]["phase"], reasons(ended)) == ("Failed", ["ContainerStatusUnknown"])
     assert ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 137
-    assert after(ended, Observed(cleaned=True)) == ended
+    assert after(ended, ObservedState(cleaned=True)) == ended
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from knarr.agent.pods import step as steps
-from knarr.agent.pods.observed import CrashBackoff, Failure, Observed, ProbeState, Rejection
+from knarr.agent.pods.observed import CrashBackoff, Failure, ObservedState, ProbeState, Rejection
 from knarr.agent.pods.podspec import CONTAINER_HASH, RESTART_COUNT, container_hash
 from knarr.agent.pods.status import Host, pod_status
 from knarr.agent.runtime import Container, ContainerState, Sandbox
@@ -66,14 +66,16 @@ def ran(
 EXITED, CREATED = ContainerState.EXITED, ContainerState.CREATED
 
 
-def seen(*containers: Container, boxes: tuple[Sandbox, ...] = (box(),), **more: Any) -> Observed:
+def seen(*containers: Container, boxes: tuple[Sandbox, ...] = (box(),), **more: Any) -> ObservedState:
     by_name: dict[str, tuple[Container, ...]] = {}
     for container in sorted(containers, key=lambda c: -c.attempt):
         by_name[container.name] = (*by_name.get(container.name, ()), container)
-    return Observed(sandboxes=boxes, containers=by_name, **more)
+    return ObservedState(sandboxes=boxes, containers=by_name, **more)
 
 
-def check(subject: dict[str, Any], observed: Observed, *expected: steps.Action, now: float = NOW) -> steps.Decision:
+def check(
+    subject: dict[str, Any], observed: ObservedState, *expected: steps.Action, now: float = NOW
+) -> steps.Decision:
     decision = steps.step(subject, observed, now)
     assert decision.actions == expected
     return decision
@@ -354,7 +356,7 @@ class World:
 
     def __init__(self, subject: dict[str, Any], codes: dict[str, list[int]]) -> None:
         self.pod, self.codes = subject, codes
-        self.observed = Observed()
+        self.observed = ObservedState()
         self.now = NOW
         self.done: list[steps.Action] = []
         self.sidecars = {c["name"] for c in subject["spec"].get("initContainers", ()) if c.get("restartPolicy")}

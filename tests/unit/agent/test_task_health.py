@@ -91,7 +91,7 @@ async def test_an_image_that_cannot_be_removed_does_not_stop_eviction(
         assert node.agent is not None
         node.run("p", {})
         await node.until_ready("p")
-        monkeypatch.setattr("knarr.agent.images.garbage_collection.chosen", lambda *_: [Image("held")])
+        monkeypatch.setattr("knarr.agent.images.garbage_collection.select_images", lambda *_: [Image("held")])
         monkeypatch.setattr(node.agent.runtime, "remove_image", AsyncMock(side_effect=RuntimeCallError("in use")))
-        await node.agent.keeper.look()
+        await node.agent.keeper.check()
         await node.api.until(lambda: node.status("p").get("reason") == "Evicted")

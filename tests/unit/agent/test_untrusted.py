@@ -18,9 +18,9 @@ from knarr.agent.host import cgroups
 from knarr.agent.host.pid_shares import PidShares
 from knarr.agent.pods import container_start
 from knarr.agent.pods.env import ConfigError, Sources, environment, expand, expand_all
-from knarr.agent.pods.observed import Observed
+from knarr.agent.pods.observed import ObservedState
 from knarr.agent.pods.podspec import TERMINATION_PATH, NodeFacts, dns, hosts_file, hosts_path, termination_file
-from knarr.agent.pods.probe_requests import Outcome, grpc_health, http_get, tcp_connect
+from knarr.agent.pods.probe_requests import ProbeResult, grpc_health, http_get, tcp_connect
 from knarr.agent.pods.security import check_non_root
 from knarr.agent.pods.shared import Shared
 from knarr.agent.pods.status import Host, pod_status
@@ -85,7 +85,7 @@ def test_a_termination_file_that_is_no_regular_file_has_no_message(tmp_path: Pat
 
 def test_the_containers_of_a_pod_share_12_kib_of_termination_messages() -> None:
     names = [f"c{n}" for n in range(12)]
-    observed = Observed(containers={name: (ended(name, "x" * 4096),) for name in names})
+    observed = ObservedState(containers={name: (ended(name, "x" * 4096),) for name in names})
     status = pod_status(pod(containers=[{"name": name} for name in names]), observed, Host(("10.0.0.1",)), 1.0)
     assert [len(each["state"]["terminated"]["message"]) for each in status["containerStatuses"]] == [1024] * 12
 
@@ -99,7 +99,7 @@ async def test_the_hosts_file_and_termination_messages_count_as_ephemeral_storag
         for file in (termination_file(here, worker.pod, "c0", 0), hosts_path(here, worker.pod)):
             file.parent.mkdir(parents=True, exist_ok=True)
             file.write_bytes(os.urandom(60 << 10))
-        await node.agent.keeper.look()
+        await node.agent.keeper.check()
         await node.api.until(lambda: node.status("p").get("reason") == "Evicted")
 
 
@@ -166,7 +166,7 @@ async def test_docker_keeps_only_the_beginning_of_a_probes_output() -> None:
     assert (await docker.exec_sync("c", ["yes"], 0)).stdout == b"y" * runtime.OUTPUT_BYTES_MAX
 
 
-async def probe(action: dict[str, Any], host: str = "127.0.0.1") -> tuple[Outcome, list[bytes]]:
+async def probe(action: dict[str, Any], host: str = "127.0.0.1") -> tuple[ProbeResult, list[bytes]]:
     """The outcome of an HTTP probe, and the lines that the server received."""
     received: list[bytes] = []
 
@@ -229,7 +229,7 @@ async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_pol
         assert node.agent is not None
         (worker,) = node.agent.workers.values()
         (sandbox,) = worker.sandboxes.values()
-        worker.saw({sandbox.id: replace(sandbox, ready=False, ips=())}, worker.containers)
+        worker.on_relist({sandbox.id: replace(sandbox, ready=False, ips=())}, worker.containers)
         assert [each.ips for each in worker.connected_sandboxes()] == [sandbox.ips]
 
 
@@ -258,7 +258,7 @@ async def test_pods_are_removed_only_by_a_list_with_the_newest_state(
 
 
 async def test_docker_passes_on_output_that_quotes_its_own_error() -> None:
-    pieces = [b"log: ", streams.REFUSED, b"more"]
+    pieces = [b"log: ", streams.EXEC_FAILED_PREFIX, b"more"]
 
     async def output(terminal: bool) -> AsyncIterator[tuple[int, bytes]]:
         for piece in pieces:

@@ -81,10 +81,10 @@ class Containerd:
         if self._process is None:
             self._spawn()
         else:
-            self._note(self._process)
+            self._write_pid_file(self._process)
         try:
-            await self._answering()
-            await self._sandbox_image()
+            await self._wait_until_ready()
+            await self._ensure_sandbox_image()
         except AgentError:
             if self._process is not None:
                 await self._process.stop(STOP_SECONDS)
@@ -106,7 +106,7 @@ class Containerd:
             await self._process.ended()
         self._process = None
         if not self._stopping:
-            raise AgentError(f"containerd ended; {self._last_words()}")
+            raise AgentError(f"containerd ended; {self._log_tail()}")
 
     async def stop(self) -> None:
         """Stop the process; shims and containers keep running."""
@@ -166,7 +166,7 @@ class Containerd:
         found = running(b"--config", os.fsencode(self.config_file))
         return found[0] if found else None
 
-    def _note(self, process: Process) -> None:
+    def _write_pid_file(self, process: Process) -> None:
         write_atomic(self._pid_file, f"{process.pid} {process.started}\n".encode())
 
     def _spawn(self) -> None:
@@ -199,21 +199,21 @@ class Containerd:
         self._process = Process.of(child.pid)
         if self._process is None:
             raise AgentError(f"containerd ended immediately; see {self.dir / 'containerd.log'}")
-        self._note(self._process)
+        self._write_pid_file(self._process)
 
-    async def _answering(self) -> None:
+    async def _wait_until_ready(self) -> None:
         try:
             await wait_for_cri(self.endpoint, self._process)
         except AgentError as error:
-            raise AgentError(error.message, self._last_words()) from None
+            raise AgentError(error.message, self._log_tail()) from None
 
-    async def _sandbox_image(self) -> None:
+    async def _ensure_sandbox_image(self) -> None:
         """Make sure that the sandbox image exists; no registry has knarr's own. Raises AgentError."""
         runtime = CriRuntime(self.endpoint)
         try:
             found = await runtime.image(self._config.sandbox_image)
         except RuntimeCallError as error:
-            raise AgentError(f"containerd could not list its images: {error}", self._last_words()) from None
+            raise AgentError(f"containerd could not list its images: {error}", self._log_tail()) from None
         finally:
             await runtime.close()
         if found is None:
@@ -224,10 +224,10 @@ class Containerd:
                     async with asyncio.timeout(CALL_SECONDS):
                         await load_images(self.endpoint, archive, snapshotter(self.dir))
                 except TimeoutError:
-                    raise AgentError("containerd did not load the sandbox image in time", self._last_words()) from None
+                    raise AgentError("containerd did not load the sandbox image in time", self._log_tail()) from None
             await asyncio.to_thread(flush_images, str(self.dir / "root"))
 
-    def _last_words(self) -> str:
+    def _log_tail(self) -> str:
         lines = _read(self.dir / "containerd.log").splitlines()
         worst = [
             line for line in lines if "level=fatal" in line or "level=error" in line or line.startswith("containerd:")

@@ -12,7 +12,7 @@ from ..errors import AgentError
 from ..host.paths import cni_bin_dir
 from ..images.registries import Registries
 from ..images.store import DockerStore
-from ..pods.podspec import AGENT
+from ..pods.podspec import AGENT_LABEL
 from ..runtime import RuntimeCallError
 from ..runtime.docker.convert import KIND, Machine
 from ..runtime.docker.engine import SOCKET, Engine
@@ -24,7 +24,7 @@ START_SECONDS = 30.0
 """How long an Engine may take to open its socket."""
 BOOT_SECONDS = 300.0
 """The timeout when the agent starts, which at boot may be long before the Engine does."""
-LOOK_SECONDS = 0.2
+POLL_SECONDS = 0.2
 
 
 def runtime_of(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
@@ -37,11 +37,11 @@ def runtime_of(config: AgentConfig, registries: Registries | None = None) -> Doc
         config.sandbox_image,
         folder,
         (registries or Registries.of(config)).mirrors,
-        Machine(oom_score_least(), config.log_max_bytes, config.log_max_files),
+        Machine(oom_score_min(), config.log_max_bytes, config.log_max_files),
     )
 
 
-def oom_score_least() -> int:
+def oom_score_min() -> int:
     """Return the lowest allowed OOM score. Without CAP_SYS_RESOURCE, it is this process's own."""
     return -1000 if has_capability(CAP_SYS_RESOURCE) else int(Path("/proc/self/oom_score_adj").read_text())
 
@@ -69,17 +69,17 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
     return runtime
 
 
-def remove_lost(instance: str) -> None:
+def remove_orphaned_containers(instance: str) -> None:
     """Remove the containers of a node whose data was deleted, if there is a Docker here. Blocks. Raises
     RuntimeCallError."""
     if Path(SOCKET.removeprefix("unix://")).is_socket():
-        asyncio.run(_remove_lost(instance))
+        asyncio.run(_remove_orphaned_containers(instance))
 
 
-async def _remove_lost(instance: str) -> None:
+async def _remove_orphaned_containers(instance: str) -> None:
     engine = Engine()
     try:
-        filters = {"label": [KIND, f"{AGENT}={instance}"]}
+        filters = {"label": [KIND, f"{AGENT_LABEL}={instance}"]}
         for each in await engine.call("GET", "/containers/json", {"all": "1", "filters": filters}):
             await engine.call("DELETE", f"/containers/{each['Id']}", {"v": "1", "force": "1"})
     finally:
@@ -105,6 +105,6 @@ async def answering(endpoint: str, seconds: float = START_SECONDS) -> None:
                     where = endpoint or SOCKET
                     hint = "apt-get install docker.io and start it, or omit --runtime docker"
                     raise AgentError(f"no Docker Engine responds on {where}: {error.details}", hint) from None
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
     finally:
         await engine.close()

@@ -50,7 +50,7 @@ class Interface(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Accounts:
+class CgroupCounters:
     """Counters of a container's cgroup that the runtime does not report. Memory is in bytes."""
 
     memory: int = 0
@@ -80,7 +80,7 @@ def parent_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "cgrou
     return class_path(instance, qos, driver, f"pod{uid}")
 
 
-def missing_controller(name: str) -> str:
+def missing_controller_message(name: str) -> str:
     """The message for a controller that the kernel does not offer."""
     text = f"the {name} cgroup controller is not available, so {name} limits cannot be enforced"
     return f"{text} (add cgroup_enable=memory to the kernel command line and reboot)" if name == "memory" else text
@@ -129,13 +129,13 @@ class Cgroups:
     def _create(self, path: str, limits: Limits, pids: int | None) -> None:
         for controller, limit in (("memory", limits.memory), ("cpu", limits.cpu_quota > 0), ("pids", pids)):
             if limit and not self.has(controller):
-                raise OSError(missing_controller(controller))
+                raise OSError(missing_controller_message(controller))
         if path.endswith(slices.SUFFIX):
             slices.start(Path(path).name, limits, pids)
             return
         for controller, folder in self._folders(path):
             if self.unified:
-                self._enable(folder)
+                self._enable_controllers(folder)
             elif not set(controller.split(",")) & set(V1_CONTROLLERS):
                 continue
             folder.mkdir(parents=True, exist_ok=True)
@@ -160,7 +160,7 @@ class Cgroups:
         if controller == "memory" and limits.memory:
             yield "memory.limit_in_bytes", str(limits.memory)
 
-    def _enable(self, folder: Path) -> None:
+    def _enable_controllers(self, folder: Path) -> None:
         for parent in [p for p in reversed(folder.parents) if p.is_relative_to(self.root)]:
             parent.mkdir(exist_ok=True)
             for controller in V2_CONTROLLERS.split():
@@ -196,7 +196,7 @@ class Cgroups:
     def _directory(self, controller: str, path: str) -> Path:
         return self.root / ("" if self.unified else controller) / path.lstrip("/")
 
-    def _container(self, path: str) -> str:
+    def _container_path(self, path: str) -> str:
         """The group of the container POD/ID. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
         parent, _, container_id = path.rpartition("/")
         found = self._directory("memory", parent).glob(f"*{container_id}*")
@@ -206,32 +206,32 @@ class Cgroups:
     def working_set(self, path: str) -> int:
         """The group's memory in bytes, less the cache that is easy to reclaim."""
         directory = self._directory("memory", path)
-        used = _number(directory / ("memory.current" if self.unified else "memory.usage_in_bytes"))
-        counts = _counts(directory / "memory.stat")
+        used = _read_number(directory / ("memory.current" if self.unified else "memory.usage_in_bytes"))
+        counts = _read_counters(directory / "memory.stat")
         return max(used - counts.get("inactive_file" if self.unified else "total_inactive_file", 0), 0)
 
     def cpu_ns(self, path: str) -> int:
         """The group's CPU time, including that of removed children; 0 if it is unknown."""
         if self.unified:
-            return _counts(self._directory("cpu", path) / "cpu.stat").get("usage_usec", 0) * 1000
-        return _number(self._directory("cpuacct", path) / "cpuacct.usage")
+            return _read_counters(self._directory("cpu", path) / "cpu.stat").get("usage_usec", 0) * 1000
+        return _read_number(self._directory("cpuacct", path) / "cpuacct.usage")
 
-    def accounts(self, path: str) -> Accounts:
+    def counters(self, path: str) -> CgroupCounters:
         """A container's counters; 0 if the kernel does not provide one. path: POD/ID."""
-        path = self._container(path)
+        path = self._container_path(path)
         if self.unified:
             folder = self.root / path.lstrip("/")
-            cpu, memory = _counts(folder / "cpu.stat"), _counts(folder / "memory.stat")
+            cpu, memory = _read_counters(folder / "cpu.stat"), _read_counters(folder / "memory.stat")
             throttled = cpu.get("throttled_usec", 0) * 1000
-            used = _number(folder / "memory.current")
-            swap = _number(file) if (file := folder / "memory.swap.current").exists() else None
+            used = _read_number(folder / "memory.current")
+            swap = _read_number(file) if (file := folder / "memory.swap.current").exists() else None
         else:
-            cpu = _counts(self.root / "cpu" / path.lstrip("/") / "cpu.stat")
-            memory = _counts(self.root / "memory" / path.lstrip("/") / "memory.stat")
+            cpu = _read_counters(self.root / "cpu" / path.lstrip("/") / "cpu.stat")
+            memory = _read_counters(self.root / "memory" / path.lstrip("/") / "memory.stat")
             throttled = cpu.get("throttled_time", 0)
-            used = _number(self.root / "memory" / path.lstrip("/") / "memory.usage_in_bytes")
+            used = _read_number(self.root / "memory" / path.lstrip("/") / "memory.usage_in_bytes")
             swap = memory.get("total_swap")
-        return Accounts(
+        return CgroupCounters(
             memory=used,
             cache=memory.get("file", 0) if self.unified else memory.get("total_cache", 0),
             periods=cpu.get("nr_periods", 0),
@@ -243,7 +243,7 @@ class Cgroups:
 
     def processes(self, path: str) -> int:
         """The number of processes in the group and its children."""
-        return _number(self._directory("pids", path) / "pids.current")
+        return _read_number(self._directory("pids", path) / "pids.current")
 
     def limit_processes(self, path: str, limit: int) -> None:
         """Does nothing if the group or the controller does not exist."""
@@ -251,16 +251,12 @@ class Cgroups:
 
     def interfaces(self, path: str) -> list[Interface]:
         """Network interfaces of the processes in this group, except loopback; [] if none is running."""
-        folder = self._directory("memory", self._container(path))
+        folder = self._directory("memory", self._container_path(path))
         try:
             pid = (folder / "cgroup.procs").read_text().split()[0]
             return interfaces(Path(f"/proc/{pid}/net/dev").read_text(errors="replace"))
         except (OSError, IndexError):  # it has ended
             return []
-
-    def prune(self, path: str) -> None:
-        """Remove a group and the empty ones inside; those with processes stay."""
-        self.remove(path)
 
 
 def interfaces(text: str) -> list[Interface]:
@@ -274,7 +270,7 @@ def interfaces(text: str) -> list[Interface]:
     return found
 
 
-def _counts(path: Path) -> dict[str, int]:
+def _read_counters(path: Path) -> dict[str, int]:
     """Parse a file whose lines have a name and a number."""
     try:
         return {name: int(value) for name, value in (line.split() for line in path.read_text().splitlines())}
@@ -282,7 +278,7 @@ def _counts(path: Path) -> dict[str, int]:
         return {}
 
 
-def _number(path: Path) -> int:
+def _read_number(path: Path) -> int:
     try:
         return int(path.read_text())
     except OSError:

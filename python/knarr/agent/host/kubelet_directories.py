@@ -29,18 +29,18 @@ log = logging.getLogger(__name__)
 
 PODS, LINKS = Path("/var/log/pods"), Path("/var/log/containers")
 KUBELET = Path("/var/lib/kubelet")
-PLACES = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
+MOUNT_POINTS = (PODS, KUBELET / "pods", Path("/etc/cni/net.d"), Path("/opt/cni/bin"))
 SOCKETS = ("device-plugins", "plugins", "plugins_registry")
-RECORD = Path("/run/knarr-host-paths")
+OWNER_FILE = Path("/run/knarr-host-paths")
 """This file names the data directory that owns the host paths. A reboot removes it, like the mounts."""
-FOREIGN = Path("/run/knarr-host-paths.foreign")
+FOREIGN_PATHS_FILE = Path("/run/knarr-host-paths.foreign")
 """This file lists the paths that other programs were using. They must not be unmounted or removed."""
-SHARED = Path("/run/knarr-host-paths.shared")
+SHARED_MARKER = Path("/run/knarr-host-paths.shared")
 """Exists if KUBELET was mounted on itself."""
 NAME_BYTES_MAX = 255
 
 
-def wanted(config: AgentConfig) -> dict[Path, Path]:
+def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
     """Map each mount point to its source directory."""
     places = {PODS: config.logs_dir, KUBELET / "pods": config.pods_dir}
     if config.own_network:
@@ -54,36 +54,38 @@ def is_free(place: Path) -> bool:
     return not place.exists() or (place.is_dir() and all(p.is_dir() or not p.exists() for p in place.rglob("*")))
 
 
-def owned(config: AgentConfig) -> bool:
+def is_owner(config: AgentConfig) -> bool:
     """Whether this data directory provides the host paths."""
-    return RECORD.exists() and RECORD.read_text() == str(config.data_dir)
+    return OWNER_FILE.exists() and OWNER_FILE.read_text() == str(config.data_dir)
 
 
 def root(config: AgentConfig) -> Path:
     """The directory with `pods`, `plugins` and `plugins_registry`, as CSI drivers know it."""
     with contextlib.suppress(OSError):
-        if owned(config) and (KUBELET / "pods").samefile(config.pods_dir):
+        if is_owner(config) and (KUBELET / "pods").samefile(config.pods_dir):
             return KUBELET
     return config.pods_dir.parent.resolve()
 
 
 def make(config: AgentConfig) -> None:
     """Create the folders that are free. Repeating it is harmless."""
-    if owned(config):
+    if is_owner(config):
         return
     # Our own DaemonSets may have left their sockets there before a reboot.
     kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
-    if not all(map(is_free, (*kubelet, LINKS))) or RECORD.exists():
-        log.warning("host paths left alone: another kubelet has one", extra={"paths": f"{KUBELET},{LINKS},{RECORD}"})
+    if not all(map(is_free, (*kubelet, LINKS))) or OWNER_FILE.exists():
+        log.warning(
+            "host paths left alone: another kubelet has one", extra={"paths": f"{KUBELET},{LINKS},{OWNER_FILE}"}
+        )
         return
-    foreign = [place for place in PLACES if not is_free(place) or mounts.mount_points(place)]
-    FOREIGN.write_text("".join(f"{place}\n" for place in foreign))
-    write_atomic(RECORD, bytes(config.data_dir))
+    foreign = [place for place in MOUNT_POINTS if not is_free(place) or mounts.mount_points(place)]
+    FOREIGN_PATHS_FILE.write_text("".join(f"{place}\n" for place in foreign))
+    write_atomic(OWNER_FILE, bytes(config.data_dir))
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS)):
         folder.mkdir(parents=True, exist_ok=True)
     if KUBELET / "pods" not in foreign:
-        _share(KUBELET)
-    for place, folder in wanted(config).items():
+        _make_shared(KUBELET)
+    for place, folder in bind_mounts(config).items():
         if place in foreign:
             log.warning("host path left alone, it is somebody else's", extra={"path": place})
             continue
@@ -91,29 +93,29 @@ def make(config: AgentConfig) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         mounts.mount(str(folder), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
         if place.parent == KUBELET:
-            _share(place)
+            _make_shared(place)
 
 
-def _share(place: Path) -> None:
+def _make_shared(place: Path) -> None:
     """CSI drivers mount volumes from inside their containers. Only systemd makes all mounts shared."""
     if mounts.is_shared(place):
         return
     if not mounts.is_mounted(place):
-        SHARED.touch()
+        SHARED_MARKER.touch()
         mounts.mount(str(place), str(place), flags=mounts.MS_BIND | mounts.MS_REC)
     mounts.mount("none", str(place), flags=mounts.MS_SHARED)
 
 
 def remove(config: AgentConfig) -> None:
     """Remove what `make` created for this data directory."""
-    if not owned(config):
+    if not is_owner(config):
         return
-    foreign = FOREIGN.read_text().splitlines() if FOREIGN.exists() else []
-    if SHARED.exists() and mounts.is_mounted(KUBELET):
+    foreign = FOREIGN_PATHS_FILE.read_text().splitlines() if FOREIGN_PATHS_FILE.exists() else []
+    if SHARED_MARKER.exists() and mounts.is_mounted(KUBELET):
         mounts.unmount(str(KUBELET))
-    SHARED.unlink(missing_ok=True)
+    SHARED_MARKER.unlink(missing_ok=True)
     # Try all mount points, because the configuration may have changed.
-    for place in (place for place in PLACES if str(place) not in foreign):
+    for place in (place for place in MOUNT_POINTS if str(place) not in foreign):
         if str(place) in mounts.mount_points(place):
             mounts.unmount_below(place)
         with contextlib.suppress(OSError):  # It is missing, or another program has files in it.
@@ -124,11 +126,11 @@ def remove(config: AgentConfig) -> None:
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS), KUBELET, Path("/etc/cni"), Path("/opt/cni")):
         with contextlib.suppress(OSError):
             folder.rmdir()
-    RECORD.unlink()
-    FOREIGN.unlink(missing_ok=True)
+    OWNER_FILE.unlink()
+    FOREIGN_PATHS_FILE.unlink(missing_ok=True)
 
 
-def link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
+def log_link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
     """Return the name and the target of a container's link in /var/log/containers."""
     metadata = pod["metadata"]
     name, namespace = metadata["name"], metadata["namespace"]
@@ -137,7 +139,7 @@ def link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
     return f"{stem}.log", str(folder / f"{container.attempt}.log")
 
 
-def keep_links(links: Mapping[str, str]) -> None:
+def sync_log_links(links: Mapping[str, str]) -> None:
     """Create missing links, and remove those of containers that no longer exist. Others' files stay."""
     if not LINKS.is_dir():
         return

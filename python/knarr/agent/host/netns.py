@@ -2,7 +2,7 @@
 
 The first `ip netns` on a machine mounts the folder over itself. This hides everything that was mounted in it before,
 such as the namespaces of running pods. Removing such a pod then fails forever with "device or resource busy". To
-prevent this, the agent mounts the folder in the same way before it has pods. If another program was first, `free`
+prevent this, the agent mounts the folder in the same way before it has pods. If it came too late, `remove_hidden`
 removes the hidden mounts.
 """
 
@@ -19,11 +19,11 @@ from .mounts import MS_BIND, MS_REC, MS_SHARED, mount, mount_id
 
 FREE_SECONDS = 60.0
 FOLDER = Path("/run/netns")
-_STUCK = re.compile(r"(/[^\s:]*/netns/[^\s:/]+): device or resource busy")
+_BUSY_ERROR = re.compile(r"(/[^\s:]*/netns/[^\s:/]+): device or resource busy")
 
 # The script unmounts whatever hides the file, in a private mount namespace. It can then remove the file, and the kernel
 # detaches its mounts everywhere. Source: mount_namespaces(7), "Restrictions on mount namespaces".
-_FREE = """
+_REMOVE_SCRIPT = """
 while umount -l "$(dirname "$1")"; do :; done 2>/dev/null
 while umount -l "$1"; do :; done 2>/dev/null
 rm -f "$1"
@@ -42,15 +42,15 @@ def share(folder: Path = FOLDER) -> None:
     mount("", str(folder), "none", MS_SHARED | MS_REC)
 
 
-def stuck(message: str) -> str:
+def hidden_file_in(message: str) -> str:
     """Return the hidden namespace file that a runtime's error names, or "" for other errors."""
-    found = _STUCK.search(message)
+    found = _BUSY_ERROR.search(message)
     return found[1] if found else ""
 
 
-def free(path: str) -> None:
+def remove_hidden(path: str) -> None:
     """Remove the file of a namespace that is hidden. Blocks. Raises OSError."""
-    command = ["unshare", "--mount", "sh", "-c", _FREE, "sh", path]
+    command = ["unshare", "--mount", "sh", "-c", _REMOVE_SCRIPT, "sh", path]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=FREE_SECONDS)
     except subprocess.TimeoutExpired:

@@ -15,34 +15,34 @@ HIGH_PERCENT, LOW_PERCENT = 85, 80
 AGE_SECONDS_MIN = 120.0
 
 
-class Record(NamedTuple):
+class ImageRecord(NamedTuple):
     """When an image was first seen and last used, in seconds (0: never)."""
 
     detected: float
     used: float
 
 
-def recorded(
-    before: Mapping[str, Record], images: Iterable[Image], in_use: Collection[str], now: float
-) -> dict[str, Record]:
+def update_records(
+    before: Mapping[str, ImageRecord], images: Iterable[Image], in_use: Collection[str], now: float
+) -> dict[str, ImageRecord]:
     """Return the updated records. `in_use` has image ids."""
     found = {}
     for image in images:
-        detected, used = before.get(image.id, Record(now, 0.0))
-        found[image.id] = Record(detected, now if image.id in in_use else used)
+        detected, used = before.get(image.id, ImageRecord(now, 0.0))
+        found[image.id] = ImageRecord(detected, now if image.id in in_use else used)
     return found
 
 
-def to_free(disk: Seen) -> int:
+def bytes_to_free(disk: Seen) -> int:
     """Bytes to free: from 85 % used down to 80 %; otherwise 0."""
     if not disk.capacity or 100 - disk.available * 100 // disk.capacity < HIGH_PERCENT:
         return 0
     return max(disk.capacity * (100 - LOW_PERCENT) // 100 - disk.available, 0)
 
 
-def chosen(
+def select_images(
     images: Iterable[Image],
-    records: Mapping[str, Record],
+    records: Mapping[str, ImageRecord],
     keep: Collection[str],
     wanted: float,
     now: float,

@@ -25,7 +25,7 @@ PULLS_MAX, NAMESPACE_PULLS_MAX = 64, 16
 SHOW_ERROR_SECONDS = 3.0
 """How long ErrImagePull is shown before it becomes ImagePullBackOff."""
 
-Tell = Callable[[str, str, str], None]
+RecordEvent = Callable[[str, str, str], None]
 """Records an Event, given its type, reason and message."""
 
 
@@ -98,7 +98,7 @@ class Images:
         container: Mapping[str, Any],
         sandbox: SandboxSpec,
         secrets: Sequence[Mapping[str, Any] | None],
-        tell: Tell,
+        record_event: RecordEvent,
     ) -> tuple[str, Image | None]:
         """Pull the image if necessary, and return its reference and its details. Raises ImageError."""
         asked = container.get("image", "")
@@ -106,23 +106,23 @@ class Images:
             reference = default_tag(asked)
         except ValueError as error:
             message = f'Failed to apply default image tag "{asked}": {error}'
-            tell("Warning", "InspectFailed", message)
+            record_event("Warning", "InspectFailed", message)
             raise ImageError("InvalidImageName", message, self._clock() + BACKOFF_FIRST) from None
         try:
             present = await self._runtime.image(reference)
         except RuntimeCallError as error:
             message = f'Failed to inspect image "{asked}": {error}'
-            tell("Warning", "InspectFailed", message)
+            record_event("Warning", "InspectFailed", message)
             raise ImageError("ImageInspectError", message, self._clock() + BACKOFF_FIRST) from None
         policy = container.get("imagePullPolicy") or default_policy(asked)
         if policy != "Always" and present is not None:
-            tell("Normal", "Pulled", f'Container image "{asked}" already present on machine')
+            record_event("Normal", "Pulled", f'Container image "{asked}" already present on machine')
             return present.id, present
         if policy == "Never":
             message = f'Container image "{asked}" is not present with pull policy of Never'
-            tell("Warning", "ErrImageNeverPull", message)
+            record_event("Warning", "ErrImageNeverPull", message)
             raise ImageError("ErrImageNeverPull", message, self._clock() + BACKOFF_FIRST)
-        return await self._pull(uid, asked, reference, sandbox, secrets, tell)
+        return await self._pull(uid, asked, reference, sandbox, secrets, record_event)
 
     async def _pull(
         self,
@@ -131,26 +131,26 @@ class Images:
         reference: str,
         sandbox: SandboxSpec,
         secrets: Sequence[Mapping[str, Any] | None],
-        tell: Tell,
+        record_event: RecordEvent,
     ) -> tuple[str, Image | None]:
         now = self._clock()
         failed = self._failed.get((uid, reference))
         if failed is not None and now < failed.backoff.updated + failed.backoff.delay:
             message = f'Back-off pulling image "{asked}"'
-            tell("Normal", "BackOff", message)
+            record_event("Normal", "BackOff", message)
             until = failed.backoff.updated + failed.backoff.delay
             raise ImageError("ImagePullBackOff", f"{message}: ErrImagePull: {failed.error}", until)
-        tell("Normal", "Pulling", f'Pulling image "{asked}"')
+        record_event("Normal", "Pulling", f'Pulling image "{asked}"')
         try:
             logins = credentials(reference, secrets)
             if self._registries is not None:
                 await asyncio.to_thread(self._registries.refresh)
                 if (own := self._registries.login(registry_of(reference))) is not None:
                     logins.append(own)
-            used = await self._join(reference, logins, sandbox)
+            used = await self._pull_shared(reference, logins, sandbox)
         except (RuntimeCallError, TooManyLogins) as error:
             # The back-off is per pod, because pods may have different pull secrets.
-            tell("Warning", "Failed", f'Failed to pull image "{asked}": {error}')
+            record_event("Warning", "Failed", f'Failed to pull image "{asked}": {error}')
             delay = min(failed.backoff.delay * 2, BACKOFF_LAST) if failed is not None else BACKOFF_FIRST
             self._failed[uid, reference] = _Failure(CrashBackoff(delay, self._clock()), str(error))
             raise ImageError("ErrImagePull", str(error), self._clock() + SHOW_ERROR_SECONDS) from None
@@ -159,14 +159,14 @@ class Images:
         took = f"{self._clock() - now:.3f}s"
         size = image.size if image is not None else 0
         text = f'Successfully pulled image "{asked}" in {took} ({took} including waiting). Image size: {size} bytes.'
-        tell("Normal", "Pulled", text)
+        record_event("Normal", "Pulled", text)
         return image.id if image is not None else used, image
 
-    async def _join(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
+    async def _pull_shared(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
         """Start a pull, or wait for the same one. It is cancelled when the last pod stops waiting."""
         key = (TENANT.get(), reference, tuple((login["username"], login["password"]) for login in logins))
         if (pull := self._pulls.get(key)) is None:
-            pull = self._pulls[key] = _Pull(asyncio.create_task(self._try(reference, logins, sandbox)))
+            pull = self._pulls[key] = _Pull(asyncio.create_task(self._pull_with_logins(reference, logins, sandbox)))
         pull.waiters += 1
         try:
             return await asyncio.shield(pull.task)
@@ -176,7 +176,7 @@ class Images:
                 del self._pulls[key]
                 pull.task.cancel()
 
-    async def _try(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
+    async def _pull_with_logins(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
         """Raises the error of the last login."""
         async with self._slots.hold():
             for login in logins[:-1]:

@@ -87,7 +87,7 @@ def _registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str, Regi
         if not isinstance(fields, Fields):
             raise FileError(line, f"{name}: has no fields")
         for field, value in fields.items():
-            if wrong := _mistake(field, value):
+            if wrong := _field_error(field, value):
                 raise FileError(fields.lines[field], f"{name}: {wrong}")
         if "://" in name:
             warn(line, f"{name} matches no registry; write the host without a scheme")
@@ -96,7 +96,7 @@ def _registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str, Regi
     return {name: Registry(**{**each, "mirrors": tuple(each.get("mirrors", ()))}) for name, each in document.items()}
 
 
-def _mistake(field: str, value: Any) -> str:
+def _field_error(field: str, value: Any) -> str:
     if field not in FIELDS:
         return f"unknown field {field}"
     if not isinstance(value, FIELDS[field]):

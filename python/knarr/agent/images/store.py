@@ -27,7 +27,7 @@ from ..runtime.docker import convert
 from ..runtime.docker.engine import Engine, name_path
 
 NAMESPACE = "k8s.io"
-PIECE_BYTES = 1 << 20
+CHUNK_BYTES = 1 << 20
 ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
 EXPORT_STALL_SECONDS = 3600.0
 """Docker assembles a whole archive before it sends the first byte."""
@@ -73,7 +73,7 @@ class ContainerdStore:
         self._runtime = CriRuntime(endpoint)
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        async with _calling("containerd", await _load_seconds(archive)):
+        async with _runtime_call("containerd", await _load_seconds(archive)):
             self._client.snapshotter = self._client.snapshotter or await self._cri_snapshotter()
             images = await self._client.load(archive, progress)
             await self._runtime.flush_images()
@@ -86,24 +86,24 @@ class ContainerdStore:
         return found[1] if found else "overlayfs"
 
     async def tag(self, name: str, new_name: str) -> None:
-        async with _calling("containerd"):
+        async with _runtime_call("containerd"):
             await tag(self._client, name, new_name)
 
     async def present(self) -> Mapping[str, str]:
-        async with _calling("containerd"):
+        async with _runtime_call("containerd"):
             return {image.name: image.target.digest for image in (await self._client.images.list()).images}
 
     async def image_id(self, name: str) -> str:
-        async with _calling("containerd"):
+        async with _runtime_call("containerd"):
             return (await self._client.image(name)).id
 
     async def remove(self, name: str) -> None:
-        async with _calling("containerd"):
+        async with _runtime_call("containerd"):
             with contextlib.suppress(NotFound):
                 await self._client.images.delete(name=name, sync=True)
 
     async def export(self, name: str) -> AsyncIterator[bytes]:
-        with _refusing("containerd"):
+        with _convert_errors("containerd"):
             async for piece in self._client.export(name):
                 yield piece
 
@@ -121,23 +121,23 @@ class DockerStore:
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         """Docker does not check for which processor an image is, so the archive is read first. Docker gets only what
         was found in it."""
-        async with _calling("Docker", await _load_seconds(archive)):
+        async with _runtime_call("Docker", await _load_seconds(archive)):
             with await asyncio.to_thread(read, archive) as found:
-                await self._engine.complete("/images/load", {"quiet": "1"}, _sent(found, progress))
+                await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(found, progress))
             await self._engine.flush_images()
             return {image.name: await self.image_id(image.name) for image in found.images}
 
     async def tag(self, name: str, new_name: str) -> None:
-        with _refusing("Docker"):
+        with _convert_errors("Docker"):
             await self._engine.tag(name, new_name)
 
     async def present(self) -> Mapping[str, str]:
-        with _refusing("Docker"):
+        with _convert_errors("Docker"):
             images = [convert.image(each, False) for each in await self._engine.call("GET", "/images/json")]
             return {tag: image.id for image in images for tag in image.tags}
 
     async def image_id(self, name: str) -> str:
-        with _refusing("Docker"):
+        with _convert_errors("Docker"):
             try:
                 return str((await self._engine.call("GET", f"/images/{name_path(name)}/json"))["Id"])
             except RuntimeCallError as error:
@@ -146,7 +146,7 @@ class DockerStore:
                 raise
 
     async def remove(self, name: str) -> None:
-        with _refusing("Docker"):
+        with _convert_errors("Docker"):
             try:
                 await self._engine.call("DELETE", f"/images/{name_path(name)}")
             except RuntimeCallError as error:
@@ -154,7 +154,7 @@ class DockerStore:
                     raise
 
     async def export(self, name: str) -> AsyncIterator[bytes]:
-        with _refusing("Docker"):
+        with _convert_errors("Docker"):
             async for piece in self._engine.stream(
                 "GET", f"/images/{name_path(name)}/get", stall_seconds=EXPORT_STALL_SECONDS
             ):
@@ -179,19 +179,19 @@ async def _load_seconds(archive: Path) -> float:
     return archive_seconds((await asyncio.to_thread(archive.stat)).st_size)
 
 
-async def _sent(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:
+async def _read_with_progress(archive: Archive, progress: Progress) -> AsyncIterator[bytes]:
     count = 0
-    for piece in repack(archive, archive.images, PIECE_BYTES):
+    for piece in repack(archive, archive.images, CHUNK_BYTES):
         yield piece
         count += len(piece)
         progress(count)
 
 
 @contextlib.asynccontextmanager
-async def _calling(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
+async def _runtime_call(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[None]:
     """Gives calls a deadline, and converts their errors."""
     try:
-        with _refusing(who):
+        with _convert_errors(who):
             async with asyncio.timeout(seconds):
                 yield
     except TimeoutError:
@@ -199,7 +199,7 @@ async def _calling(who: str, seconds: float = CALL_SECONDS) -> AsyncIterator[Non
 
 
 @contextlib.contextmanager
-def _refusing(who: str) -> Iterator[None]:
+def _convert_errors(who: str) -> Iterator[None]:
     """Convert the errors of containerd and Docker to AgentError."""
     try:
         yield

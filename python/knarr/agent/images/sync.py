@@ -32,7 +32,7 @@ from knarr.kits.tasks import Backoff
 from ..errors import AgentError
 from ..runtime import RuntimeCallError
 from ..runtime.disk import read_state
-from .store import PIECE_BYTES, ImageStore, archive_seconds, store_of
+from .store import CHUNK_BYTES, ImageStore, archive_seconds, store_of
 from .sync_status import TransferReporter
 
 if TYPE_CHECKING:
@@ -88,14 +88,14 @@ def entries(config_map: Mapping[str, Any] | None) -> list[Entry]:
     return found
 
 
-class Known(dict[str, tuple[str, str]]):
+class LocalImages(dict[str, tuple[str, str]]):
     """Maps the name of each listed image on this node to its digest in the list and its id."""
 
     @staticmethod
-    def read(path: Path) -> Known:
+    def read(path: Path) -> LocalImages:
         """Read the file. Earlier versions wrote only names."""
         found = read_state(path) or {}
-        return Known(
+        return LocalImages(
             {name: ("", "") for name in found}
             if isinstance(found, list)
             else {k: (a, b) for k, (a, b) in found.items()}
@@ -121,7 +121,7 @@ def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
         if archive.images != [image]:
             path.unlink()  # the archive keeps it open
             with path.open("wb") as file:
-                file.writelines(repack(archive, [image], PIECE_BYTES))
+                file.writelines(repack(archive, [image], CHUNK_BYTES))
         return image.name
 
 
@@ -144,11 +144,11 @@ class LoadedImages:
         folder: Path,
         peers: Callable[[], Awaitable[Sequence[str]]],
         fetch: Fetch,
-        tell: Callable[[Mapping[str, str]], Awaitable[None]],
+        report: Callable[[Mapping[str, str]], Awaitable[None]],
     ) -> None:
         self._client, self._node, self._store = client, node, store
         self._folder, self._known = folder, folder / "loaded-images.json"
-        self._peers, self._fetch, self._tell = peers, fetch, tell
+        self._peers, self._fetch, self._report = peers, fetch, report
         self._entries: dict[str, Entry] = {}
         self._keys: Collection[str] = ()
         self._transfers = TransferReporter(client, node)
@@ -159,17 +159,17 @@ class LoadedImages:
         """Watch the list until cancelled."""
         name = f"metadata.name={LIST}"
         informer = Informer(
-            self._client, CONFIG_MAPS, ObjectSink(self._listed), namespace=NAMESPACE, field_selector=name
+            self._client, CONFIG_MAPS, ObjectSink(self._on_list_change), namespace=NAMESPACE, field_selector=name
         )
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(informer.run())
             tasks.create_task(self._transfers.run())
-            tasks.create_task(self._notice_removals())
+            tasks.create_task(self._detect_removals())
             await informer.synced.wait()
             backoff = Backoff(RETRY_FIRST, RETRY_LAST)
             while True:
                 self._changed.clear()
-                whole = await self._settle()
+                whole = await self._reconcile()
                 if whole:
                     backoff.reset()
                 try:
@@ -178,7 +178,7 @@ class LoadedImages:
                 except TimeoutError:
                     continue
 
-    async def _notice_removals(self) -> None:
+    async def _detect_removals(self) -> None:
         """Fetch an image again after a command such as `docker image prune` has removed it. One that was replaced is
         left alone: `knarr image` does that just before it changes the list."""
         while True:
@@ -188,19 +188,19 @@ class LoadedImages:
                 if desired and not desired.issubset(await self._store.present()):
                     self._changed.set()
 
-    def _listed(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
+    def _on_list_change(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
         found = entries(None if event == "DELETED" else config_map)
         self._entries = {entry.name: entry for entry in found}
         self._keys = () if event == "DELETED" else set(config_map.get("data") or ())
         self._changed.set()
 
-    async def _settle(self) -> bool:
+    async def _reconcile(self) -> bool:
         """Fetch missing images and remove those that are no longer in the list. Returns False if something is left to
         do.
 
         An image for other nodes may be here too, if it was loaded here: they fetch it from this node.
         """
-        known = Known.read(self._known)
+        known = LocalImages.read(self._known)
         wanted = dict(self._entries)
         self._transfers.retain(wanted)
         if not known and not wanted:
@@ -209,11 +209,11 @@ class LoadedImages:
             present = await self._store.present()
         except AgentError as error:
             for entry in wanted.values():
-                self._failed(entry, error.message)
+                self._report_failure(entry, error.message)
             return False
         removed_all = await self._remove(known.keys() - wanted.keys(), present, known)
         # What the node reports is protected from garbage collection, so report it before the transfers.
-        here = {name: each.reference for name, each in wanted.items() if await self._has(each, present, known)}
+        here = {name: each.reference for name, each in wanted.items() if await self._is_current(each, present, known)}
         for name in here:
             known[name] = (wanted[name].digest, await self._store.image_id(name))
         await self._record(known, here)
@@ -226,7 +226,7 @@ class LoadedImages:
                     await self._obtain(entry, aliases, here)
                 known[entry.name] = (entry.digest, await self._store.image_id(entry.name))
             except (AgentError, ApiError, OSError) as error:
-                self._failed(entry, error.message if isinstance(error, AgentError) else str(error))
+                self._report_failure(entry, error.message if isinstance(error, AgentError) else str(error))
                 continue
             here[entry.name] = entry.reference
             await self._record(known, here)
@@ -234,7 +234,7 @@ class LoadedImages:
         self._transfers.retain(lacking)
         return removed_all and not lacking
 
-    async def _remove(self, names: Collection[str], present: Collection[str], known: Known) -> bool:
+    async def _remove(self, names: Collection[str], present: Collection[str], known: LocalImages) -> bool:
         """Returns False if one of the images has to stay for now. Docker keeps those that a container uses."""
         for name in names:
             if short_id(name) in self._keys:  # its entry is damaged, not removed
@@ -248,17 +248,17 @@ class LoadedImages:
                 log.warning("could not remove an image", extra={"image": name, "error": error.message})
         return known.keys().isdisjoint(names)
 
-    async def _record(self, known: Known, here: Mapping[str, str]) -> None:
-        await self._tell(dict(here))
-        if known != Known.read(self._known):  # with a full disk, the transfers must still run and report it
+    async def _record(self, known: LocalImages, here: Mapping[str, str]) -> None:
+        await self._report(dict(here))
+        if known != LocalImages.read(self._known):  # with a full disk, the transfers must still run and report it
             await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
 
-    def _failed(self, entry: Entry, error: str) -> None:
+    def _report_failure(self, entry: Entry, error: str) -> None:
         if entry.is_for(self._node):
             log.warning("could not get an image of the cluster", extra={"image": entry.name, "error": error})
             self._transfers.failed(entry.name, error)
 
-    async def _has(self, entry: Entry, present: Mapping[str, str], known: Known) -> bool:
+    async def _is_current(self, entry: Entry, present: Mapping[str, str], known: LocalImages) -> bool:
         """Whether the image with this name is the right one. Docker knows only one of an image's two digests, so
         the one in the list is remembered with Docker's."""
         if entry.name not in present or present[entry.name] == entry.digest:
@@ -315,18 +315,18 @@ class LoadedImages:
         """The archive of an image in the list, for another node. Raises LookupError if it is not here, ValueError if
         too many nodes are being served, RuntimeCallError if the runtime fails."""
         try:
-            present, known = await self._store.present(), Known.read(self._known)
+            present, known = await self._store.present(), LocalImages.read(self._known)
             listed = [entry for entry in self._entries.values() if entry.digest == digest]
-            names = [entry.name for entry in listed if await self._has(entry, present, known)]
+            names = [entry.name for entry in listed if await self._is_current(entry, present, known)]
         except AgentError as error:
             raise RuntimeCallError(error.message) from None
         if not names:
             raise LookupError("this node does not have the image")
         if self._exports >= EXPORTS_MAX:
             raise ValueError("too many nodes are fetching images from this node")
-        return self._pieces(names[0])
+        return self._export_chunks(names[0])
 
-    async def _pieces(self, name: str) -> AsyncIterator[bytes]:
+    async def _export_chunks(self, name: str) -> AsyncIterator[bytes]:
         self._exports += 1
         try:
             async for piece in self._store.export(name):

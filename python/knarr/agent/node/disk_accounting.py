@@ -20,7 +20,7 @@ from ..pods.podspec import NodeFacts, hosts_path, log_dir, pod_dir
 from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Image
-from ..volumes.disk_queue import SCANNERS, in_disk_thread
+from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from .pressure import Usage
 
 T = TypeVar("T")
@@ -97,7 +97,7 @@ class DiskAccounting:
 async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:
     """Use a thread of this namespace. The caller must be a task of its own, because its tenant changes."""
     TENANT.set(namespace)
-    return await in_disk_thread(scan, SCANNERS)
+    return await in_disk_thread(scan, SCAN_THREADS)
 
 
 def _measure(device: int, inodes: bool, path: Path) -> int:

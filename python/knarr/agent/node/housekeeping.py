@@ -24,7 +24,7 @@ from ..config import AgentConfig
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups, root_path
 from ..images import garbage_collection
-from ..images.garbage_collection import Record
+from ..images.garbage_collection import ImageRecord
 from ..local_volumes import LocalVolumes
 from ..pods.podspec import NodeFacts, cgroup
 from ..pods.worker import PodWorker
@@ -37,13 +37,13 @@ from .status import NodeStatus
 
 log = logging.getLogger(__name__)
 
-LOOK_SECONDS = 10.0
+CHECK_SECONDS = 10.0
 SCAN_WAIT_SECONDS = 2.0
 """How long a round waits for scans of files. Slower scans continue in the background."""
 COLLECT_SECONDS = 300.0
 
 
-def filesystem(folder: str | Path) -> tuple[Seen, Seen]:
+def measure_filesystem(folder: str | Path) -> tuple[Seen, Seen]:
     """Measure the bytes and the inodes of a directory's file system. Reserved blocks do not count as capacity."""
     disk = os.statvfs(folder)
     capacity = disk.f_blocks - disk.f_bfree + disk.f_bavail
@@ -69,7 +69,7 @@ class Housekeeper:
         self._thresholds = pressure.THRESHOLDS if config.eviction_hard is None else config.eviction_hard
         self._remove_dead_containers = remove_dead_containers
         self._disk = DiskAccounting(facts, volumes)
-        self._images: dict[str, Record] = {}
+        self._images: dict[str, ImageRecord] = {}
         self._tasks = TaskSet("eviction")
         self._scans: dict[str, asyncio.Task[bool | None]] = {}
         self._collected = -math.inf
@@ -80,35 +80,35 @@ class Housekeeper:
     async def run(self) -> None:
         try:
             while True:
-                await self.look()
+                await self.check()
                 report_healthy()
-                await asyncio.sleep(LOOK_SECONDS)
+                await asyncio.sleep(CHECK_SECONDS)
         finally:
             await self._tasks.close()
             self._scans.clear()
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """One round: measure, update the conditions, and free resources that are short."""
         seen = await self._measure()
         now = time.monotonic()
-        signals = pressure.met(self._thresholds, seen)
+        signals = pressure.signals_below_threshold(self._thresholds, seen)
         if self.pressures.observe(signals, now):
-            self._node.look()
+            self._node.request_update()
         self._disk.record_users(self._workers())
         if now - self._collected >= COLLECT_SECONDS:
             self._collected = now
-            await self._collect(garbage_collection.to_free(seen["imagefs.available"]))
+            await self._collect_images(garbage_collection.bytes_to_free(seen["imagefs.available"]))
         running = [w for w in self._workers() if not w.ended and any(s.ready for s in w.sandboxes.values())]
-        limited = [w for w in running if pressure.limits_disk(w.pod)]
+        limited = [w for w in running if pressure.has_storage_limit(w.pod)]
         stats = {s.id: s for s in await self._runtime.stats()} if signals or limited else {}
         on_disk = [signal for signal in signals if pressure.condition(signal) == pressure.DISK_PRESSURE]
         if urgent := [signal for signal in signals if signal not in on_disk]:
             await self._reclaim(urgent[0], seen, running, stats)
-        has_evicted = await self._scan({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
+        has_evicted = await self._run_scans({w.uid: partial(self._enforce_limits, w, stats) for w in limited})
         if on_disk and not urgent and not has_evicted:
-            await self._scan({"node": partial(self._reclaim, on_disk[0], seen, running, stats)})
+            await self._run_scans({"node": partial(self._reclaim, on_disk[0], seen, running, stats)})
 
-    async def _scan(self, jobs: Mapping[str, Callable[[], Coroutine[Any, Any, bool | None]]]) -> bool:
+    async def _run_scans(self, jobs: Mapping[str, Callable[[], Coroutine[Any, Any, bool | None]]]) -> bool:
         """Start the jobs that are not still running, and wait a while. Returns whether one has returned True."""
         started = {name: self._tasks.spawn(job(), name) for name, job in jobs.items() if name not in self._scans}
         self._scans |= started
@@ -118,7 +118,7 @@ class Housekeeper:
 
     async def _enforce_limits(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> bool:
         """Returns whether the pod was evicted."""
-        if why := pressure.over_limit(await self._disk.pod_usage(worker, stats)):
+        if why := pressure.exceeded_limit(await self._disk.pod_usage(worker, stats)):
             worker.evict(*why)
         return why is not None and not pressure.is_critical(worker.pod)
 
@@ -138,7 +138,7 @@ class Housekeeper:
                 memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
         seen = {pressure.MEMORY: Seen(memory, machine.memory), pressure.PIDS: Seen(pids, machine.pids_max)}
         for name, directory in (await self._directories()).items():
-            seen[f"{name}.available"], seen[f"{name}.inodesFree"] = filesystem(directory)
+            seen[f"{name}.available"], seen[f"{name}.inodesFree"] = measure_filesystem(directory)
         # Some file systems allocate inodes on demand, and report a capacity of 0.
         return {name: one for name, one in seen.items() if one.capacity}
 
@@ -149,7 +149,9 @@ class Housekeeper:
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")
         if pressure.condition(signal) == pressure.DISK_PRESSURE:
             await self._remove_dead_containers()
-            if await self._collect(math.inf) and not pressure.met(self._thresholds, await self._measure()):
+            if await self._collect_images(math.inf) and not pressure.signals_below_threshold(
+                self._thresholds, await self._measure()
+            ):
                 return
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
             directories = await self._directories()
@@ -161,7 +163,7 @@ class Housekeeper:
                 excess[usage.namespace] += usage.processes
         if victims := pressure.select_victims(pressure.rank(signal, usages), excess, capacity):
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
-            worker.evict(signal, pressure.message(signal, self._thresholds, seen, victims[0]), disruption=True)
+            worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
             return
         log.warning("no pod to evict", extra={"resource": name})
         for namespace, _ in excess.most_common(1):
@@ -174,18 +176,18 @@ class Housekeeper:
         processes = self._cgroups.processes(cgroup(worker.pod, self._facts())) if self._cgroups is not None else 0
         return Usage(worker.pod, memory, processes=processes)
 
-    async def _collect(self, wanted: float) -> bool:
+    async def _collect_images(self, wanted: float) -> bool:
         """Remove unused images to free `wanted` bytes. Returns whether any was removed."""
         now = time.monotonic()
         images = await self._runtime.images()
         named = {name: image.id for image in images for name in (image.id, *image.tags, *image.digests)}
         used = {named.get(name, name) for c in await self._runtime.containers() for name in (c.image, c.image_ref)}
-        self._images = garbage_collection.recorded(self._images, images, used, now)
+        self._images = garbage_collection.update_records(self._images, images, used, now)
         kept = {self._config.sandbox_image, *self._node.loaded}
         self._disk.record_images(images, kept)
         if not wanted:
             return False
-        going = garbage_collection.chosen(images, self._images, kept, wanted, now)
+        going = garbage_collection.select_images(images, self._images, kept, wanted, now)
         removed = []
         for image in going:
             name = (*image.tags, image.id)[0]

@@ -85,7 +85,7 @@ class Heartbeat:
             client.timeout_seconds = REQUEST_SECONDS
             while True:
                 try:
-                    pause = await self._round(client)
+                    pause = await self._renew_if_healthy(client)
                     failures, self._problem = 0, ""
                 except (NotFound, Conflict, AlreadyExists):  # somebody else has changed it
                     self._lease, pause = None, 0.2
@@ -96,7 +96,7 @@ class Heartbeat:
                         self._problem = f"could not renew the lease: {error}"
                 await asyncio.sleep(pause)
 
-    async def _round(self, client: HttpClient) -> float:
+    async def _renew_if_healthy(self, client: HttpClient) -> float:
         """Renew the Lease, and return the seconds until the next renewal."""
         if (stalled := time.monotonic() - self._progress_at) > STALL_SECONDS:
             log.error("the agent makes no progress, so its lease is not renewed", extra={"seconds": int(stalled)})

@@ -25,7 +25,7 @@ from ..config import AgentConfig
 log = logging.getLogger(__name__)
 
 COMMAND_SECONDS = 120.0
-BUILT_IN = ("PREROUTING", "INPUT", "OUTPUT", "POSTROUTING")
+BUILT_IN_CHAINS = ("PREROUTING", "INPUT", "OUTPUT", "POSTROUTING")
 HOSTPORT = "CNI-HOSTPORT-"
 DNAT = "CNI-HOSTPORT-DNAT"
 FOLDERS = (
@@ -90,7 +90,7 @@ def remove_rules(command: str, network: str) -> None:
     saved = run(f"{command}-save", "-t", "nat")
     if saved.returncode != 0:
         return
-    for arguments in removals(saved.stdout, network):
+    for arguments in removal_arguments(saved.stdout, network):
         done = run(command, "-w", "-t", "nat", *arguments)
         if done.returncode != 0:
             log.warning(
@@ -103,13 +103,13 @@ def remove_rules(command: str, network: str) -> None:
     found = json.loads(chains.stdout)["nftables"]
     kinds = {next(iter(entry)) for entry in found}
     names = [entry["chain"]["name"] for entry in found if "chain" in entry]
-    if kinds <= {"metainfo", "table", "chain"} and set(names) <= set(BUILT_IN):
+    if kinds <= {"metainfo", "table", "chain"} and set(names) <= set(BUILT_IN_CHAINS):
         # if somebody has added a rule since, deleting the chains first makes the whole change fail
         script = "".join(f"delete chain {family} nat {name}\n" for name in names) + f"delete table {family} nat\n"
         run("nft", "-f", "-", stdin=script)
 
 
-def removals(saved: str, network: str) -> list[list[str]]:
+def removal_arguments(saved: str, network: str) -> list[list[str]]:
     """The arguments for iptables, from the output of iptables-save: first the rules, then the chains that they jumped
     to.
 

@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from knarr.kits.shares import TENANT
 
 from ..config import AgentConfig
-from ..host.kubelet_directories import keep_links, link
+from ..host.kubelet_directories import log_link, sync_log_links
 from ..log_store.collector import LogCollector
 from ..pods.container_start import log_path
 from ..pods.podspec import NodeFacts
 from ..pods.worker import PodWorker
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError
-from ..server.logs import is_due, rotate
+from ..server.logs import needs_rotation, rotate
 
 log = logging.getLogger(__name__)
 
@@ -34,8 +34,8 @@ class LogFiles:
 
     async def run_links(self) -> None:
         while True:
-            links = dict(link(w.pod, c) for w in self.workers() for c in w.containers.values() if c.started_at)
-            await asyncio.to_thread(keep_links, links)
+            links = dict(log_link(w.pod, c) for w in self.workers() for c in w.containers.values() if c.started_at)
+            await asyncio.to_thread(sync_log_links, links)
             await asyncio.sleep(ROTATE_SECONDS)
 
     async def run_rotation(self) -> None:
@@ -61,7 +61,7 @@ class LogFiles:
             return
         try:
             if path.exists():  # It is missing if an agent died between renaming and reopening it.
-                if not is_due(path, self.config.log_max_bytes, time.time()):
+                if not needs_rotation(path, self.config.log_max_bytes, time.time()):
                     return
                 await self.logs.flush(path)
                 await asyncio.to_thread(rotate, path, self.config.log_max_files, time.time())

@@ -20,7 +20,7 @@ from knarr.kits.text.quantity import amount, milli, whole
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from .pressure import MEMORY, THRESHOLDS, binary, needed
+from .pressure import MEMORY, THRESHOLDS, format_bytes, needed
 
 PID_LIMITS = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max")
 HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
@@ -81,7 +81,7 @@ def read_cpu_ns() -> int:
 def huge_page_resources(directory: Path = HUGE_PAGES) -> tuple[str, ...]:
     """The resource names of the kernel's huge page sizes. They depend on the processor and the base page size."""
     sizes = (int(path.name.removeprefix("hugepages-").removesuffix("kB")) for path in directory.glob("hugepages-*kB"))
-    return tuple(sorted(f"hugepages-{binary(size << 10)}" for size in sizes))
+    return tuple(sorted(f"hugepages-{format_bytes(size << 10)}" for size in sizes))
 
 
 def capacity(machine: Machine, max_pods: int) -> dict[str, str]:

@@ -17,7 +17,7 @@ from knarr.network.linux.links import ip, ip_json, links
 
 from ..config import AgentConfig
 from ..daemons.containerd import Containerd
-from ..daemons.docker import remove_lost
+from ..daemons.docker import remove_orphaned_containers
 from ..host.cgroups import Cgroups
 from ..runtime import RuntimeCallError
 from . import leftovers
@@ -29,7 +29,7 @@ UNPLUG_SECONDS_MAX = 5.0
 """The kernel destroys a namespace and its links in the background."""
 
 
-def end(config: AgentConfig, node: str) -> None:
+def remove_lost_node(config: AgentConfig, node: str) -> None:
     """Remove everything of the node from this machine and from its network namespace. Blocks. Raises OSError.
 
     node: the id of the node. Its name is lost with the data, so the id cannot be computed from it.
@@ -39,7 +39,7 @@ def end(config: AgentConfig, node: str) -> None:
         process.signal(signal.SIGKILL)
     own.end_shims()
     try:
-        remove_lost(node)
+        remove_orphaned_containers(node)
     except RuntimeCallError as error:
         log.warning("could not remove containers from Docker", extra={"error": error})
     Cgroups.detect().remove_node(node)

@@ -12,13 +12,13 @@ from knarr.kits.tasks import TaskSet
 
 from ..host.cgroups import Cgroups, parent_path
 from ..log_store.collector import LogCollector
-from ..pods.podspec import AGENT, POD_UID, NodeFacts
+from ..pods.podspec import AGENT_LABEL, POD_UID, NodeFacts
 from ..pods.table import PodTable
 from ..runtime import Runtime, RuntimeCallError
 from ..volumes import in_disk_thread, teardown
 from ..volumes.csi.manager import CsiManager
 from .status import NodeStatus
-from .teardown import end_sandboxes
+from .teardown import remove_sandboxes
 
 log = logging.getLogger(__name__)
 
@@ -45,9 +45,9 @@ class OrphanRemover:
             self.tasks.spawn(self.remove(uid), f"orphan/{uid}")
 
     async def remove(self, uid: str) -> None:
-        labels = {AGENT: self.facts().instance, POD_UID: uid}
+        labels = {AGENT_LABEL: self.facts().instance, POD_UID: uid}
         try:
-            await end_sandboxes(self.runtime, labels, partial(self.logs.finish_pod, uid))
+            await remove_sandboxes(self.runtime, labels, partial(self.logs.finish_pod, uid))
             await self.remove_files(uid)
         except RuntimeCallError as error:
             log.warning("could not remove an orphaned pod", extra={"uid": uid, "error": error})

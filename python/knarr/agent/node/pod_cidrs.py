@@ -25,7 +25,7 @@ class PodCidrs:
         self._node_changed = Latch()
         self.configured: tuple[str, ...] = ()
 
-    def seen(self, _node: object) -> None:
+    def on_update(self, _node: object) -> None:
         self._node_changed.set()
 
     async def register(self, node: NodeStatus, recorder: NodeRecorder) -> None:
@@ -56,4 +56,4 @@ class PodCidrs:
         mtu = links.mtu(config.node_ip)
         cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)
         self.configured = cidrs
-        node.look()
+        node.request_update()

@@ -15,7 +15,7 @@ from knarr.kits.text.quantity import amount, quantity, whole
 from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection
-from ..pods.resources import pod_total
+from ..pods.resources import CRITICAL_PRIORITY, pod_total
 
 MEMORY, PIDS = "memory.available", "pid.available"
 POD_LIMIT, CONTAINER_LIMIT, EMPTY_DIR_LIMIT = "ephemeralpodfs.limit", "ephemeralcontainerfs.limit", "emptydirfs.limit"
@@ -30,7 +30,6 @@ THRESHOLDS: Final[Mapping[str, str]] = {
 MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE = "MemoryPressure", "DiskPressure", "PIDPressure"
 _CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
 _RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
-CRITICAL_PRIORITY = 2_000_000_000
 MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
 HOG_FRACTION, MODEST_FRACTION = 0.10, 0.05
 """Fractions of a resource's capacity that a namespace uses beyond its requests; see `select_victims`."""
@@ -52,7 +51,7 @@ def needed(threshold: str, capacity: int) -> int:
     return whole(quantity(threshold))
 
 
-def met(thresholds: Mapping[str, str], seen: Mapping[str, Seen]) -> list[str]:
+def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Seen]) -> list[str]:
     """Signals below their thresholds. Memory comes first, because it is handled first."""
     found = [s for s, t in thresholds.items() if s in seen and seen[s].available < needed(t, seen[s].capacity)]
     return sorted(found, key=lambda signal: signal != MEMORY)
@@ -71,7 +70,7 @@ def is_critical(pod: Mapping[str, Any]) -> bool:
     return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 
-def refusal(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:
+def check_admission(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:
     """Why a node under pressure does not start this pod, or None."""
     if not pressures or is_critical(pod):
         return None
@@ -127,7 +126,7 @@ def select_victims(ranked: Sequence[Usage], excess: Mapping[str, int], capacity:
     return sorted(large, key=lambda usage: -excess[usage.namespace])
 
 
-def binary(value: int) -> str:
+def format_bytes(value: int) -> str:
     """Bytes as a quantity: 100Mi."""
     for suffix in ("", "Ki", "Mi", "Gi", "Ti"):
         if value % 1024 or not value:
@@ -136,23 +135,24 @@ def binary(value: int) -> str:
     return f"{value}Pi"
 
 
-def message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen], usage: Usage) -> str:
+def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen], usage: Usage) -> str:
     """The message of an eviction."""
     name = resource(signal)
     available, capacity = seen[signal]
     text = f"The node was low on resource: {name}. "
-    text += f"Threshold quantity: {binary(needed(thresholds[signal], capacity))}, available: {binary(available)}. "
+    threshold = needed(thresholds[signal], capacity)
+    text += f"Threshold quantity: {format_bytes(threshold)}, available: {format_bytes(available)}. "
     used = {"memory": usage.memory, "ephemeral-storage": usage.disk}.get(name, {})
     for container in (*usage.pod["spec"]["containers"], *(usage.pod["spec"].get("initContainers") or ())):
         requests = (container.get("resources") or {}).get("requests") or {}
         if (has := used.get(container["name"], 0)) > whole(amount(requests, name)):
             asked = requests.get(name, "0")
-            text += f"Container {container['name']} was using {binary(has)}, request is {asked}, "
+            text += f"Container {container['name']} was using {format_bytes(has)}, request is {asked}, "
             text += f"has larger consumption of {name}. "
     return text
 
 
-def over_limit(usage: Usage) -> tuple[str, str] | None:
+def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
     """The signal and the message for a pod that exceeds its ephemeral-storage limits."""
     limits = {
         c["name"]: c["resources"]["limits"]["ephemeral-storage"]
@@ -161,14 +161,17 @@ def over_limit(usage: Usage) -> tuple[str, str] | None:
     }
     total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
     if limits and len(limits) == len(usage.pod["spec"]["containers"]) and usage.total_disk > total:
-        return POD_LIMIT, f"Pod ephemeral local storage usage exceeds the total limit of containers {binary(total)}. "
+        return (
+            POD_LIMIT,
+            f"Pod ephemeral local storage usage exceeds the total limit of containers {format_bytes(total)}. ",
+        )
     for name, limit in limits.items():
         if 0 < whole(quantity(limit)) < usage.disk.get(name, 0):
             return CONTAINER_LIMIT, f'Container {name} exceeded its local ephemeral storage limit "{limit}". '
     return None
 
 
-def limits_disk(pod: Mapping[str, Any]) -> bool:
+def has_storage_limit(pod: Mapping[str, Any]) -> bool:
     """Whether a container has an ephemeral-storage limit."""
     return any(
         "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {}) for c in pod["spec"]["containers"]

@@ -13,7 +13,7 @@ from typing import Any
 
 from knarr.kits.tasks import Latch, report_failure, report_healthy
 
-from ..host.cgroups import Cgroups, class_path, missing_controller, root_path
+from ..host.cgroups import Cgroups, class_path, missing_controller_message, root_path
 from ..pods.resources import SHARES_MIN, pod_total, qos_class, shares
 from ..runtime import CgroupDriver, Limits
 
@@ -74,7 +74,7 @@ class QosGroups:
         while True:
             await self.sync()
             if missing := [name for name in ("cpu", "memory") if not self._cgroups.has(name)]:
-                report_failure(missing_controller(missing[0]))
+                report_failure(missing_controller_message(missing[0]))
             else:
                 report_healthy()
             await asyncio.sleep(BATCH_SECONDS)

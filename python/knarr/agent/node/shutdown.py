@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from ..pods.podspec import AGENT, POD_GRACE
+from ..pods.podspec import AGENT_LABEL, POD_GRACE
 from ..pods.worker import PodWorker
 from ..runtime import ContainerState, Runtime, RuntimeCallError
 from .pressure import is_critical
@@ -28,13 +28,13 @@ async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
     for critical, grace in ((False, GRACE_SECONDS_MAX), (True, CRITICAL_GRACE_SECONDS_MAX)):
         stops = {w.name: w.shut_down(grace) for w in workers() if is_critical(w.pod) == critical}
         await _wait("pods to stop", stops, grace + MARGIN_SECONDS)
-    await _wait("the API server to accept statuses", {w.name: w.reported() for w in workers()}, REPORT_SECONDS)
+    await _wait("the API server to accept statuses", {w.name: w.flush_status() for w in workers()}, REPORT_SECONDS)
 
 
 async def stop_containers(runtime: Runtime, instance: str) -> None:
     """Stop containers without their hooks, for an agent that has not yet read its pods."""
     try:
-        containers = await runtime.containers({AGENT: instance})
+        containers = await runtime.containers({AGENT_LABEL: instance})
     except RuntimeCallError as error:
         log.warning("could not list the containers to stop", extra={"error": error})
         return
@@ -47,7 +47,7 @@ async def stop_containers(runtime: Runtime, instance: str) -> None:
 
 
 async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float) -> None:
-    async def one(name: str, wait: Awaitable[None]) -> None:
+    async def wait_for_one(name: str, wait: Awaitable[None]) -> None:
         try:
             async with asyncio.timeout(seconds):
                 await wait
@@ -56,4 +56,4 @@ async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float)
         except RuntimeCallError as error:
             log.warning("gave up waiting", extra={"for": what, "item": name, "error": error})
 
-    await asyncio.gather(*(one(name, wait) for name, wait in waits.items()))
+    await asyncio.gather(*(wait_for_one(name, wait) for name, wait in waits.items()))

@@ -19,6 +19,7 @@ from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
 from knarr.client.resources import LEASES, NODES
 from knarr.kits.tasks import TaskFailure, TaskHealth, report_healthy
+from knarr.kits.text.quantity import quantity
 from knarr.network.pod_routes.pod_ranges import FOLLOWS
 
 from ..config import LEVEL, AgentConfig
@@ -35,7 +36,7 @@ from .used_ports import ANNOTATION
 
 log = logging.getLogger(__name__)
 
-VOLUMES = "knarr.dev/volumes"
+VOLUMES_ANNOTATION = "knarr.dev/volumes"
 """The annotation with the folder for volumes of the class `local-path`."""
 STATUS_PERIOD_SECONDS = 10.0
 REPORT_PERIOD_SECONDS = 300.0
@@ -95,22 +96,26 @@ def conditions(pressures: Collection[str], not_ready: str) -> list[dict[str, str
     """Return kubelet's four conditions, without times. `not_ready` is why pods cannot run here, or ""."""
     pressure, disk, pids = (name in pressures for name in (MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE))
 
-    def one(kind: str, status: bool, reason: str, message: str) -> dict[str, str]:
+    def condition(kind: str, status: bool, reason: str, message: str) -> dict[str, str]:
         return {"type": kind, "status": str(status), "reason": reason, "message": message}
 
     return [
-        one("MemoryPressure", pressure, "KubeletHasInsufficientMemory", "kubelet has insufficient memory available")
+        condition(
+            "MemoryPressure", pressure, "KubeletHasInsufficientMemory", "kubelet has insufficient memory available"
+        )
         if pressure
-        else one("MemoryPressure", False, "KubeletHasSufficientMemory", "kubelet has sufficient memory available"),
-        one("DiskPressure", disk, "KubeletHasDiskPressure", "kubelet has disk pressure")
+        else condition(
+            "MemoryPressure", False, "KubeletHasSufficientMemory", "kubelet has sufficient memory available"
+        ),
+        condition("DiskPressure", disk, "KubeletHasDiskPressure", "kubelet has disk pressure")
         if disk
-        else one("DiskPressure", False, "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
-        one("PIDPressure", pids, "KubeletHasInsufficientPID", "kubelet has insufficient PID available")
+        else condition("DiskPressure", False, "KubeletHasNoDiskPressure", "kubelet has no disk pressure"),
+        condition("PIDPressure", pids, "KubeletHasInsufficientPID", "kubelet has insufficient PID available")
         if pids
-        else one("PIDPressure", False, "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
-        one("Ready", False, "KubeletNotReady", not_ready)
+        else condition("PIDPressure", False, "KubeletHasSufficientPID", "kubelet has sufficient PID available"),
+        condition("Ready", False, "KubeletNotReady", not_ready)
         if not_ready
-        else one("Ready", True, "KubeletReady", "kubelet is posting ready status"),
+        else condition("Ready", True, "KubeletReady", "kubelet is posting ready status"),
     ]
 
 
@@ -132,7 +137,9 @@ def tasks_condition(failures: Mapping[str, TaskFailure]) -> dict[str, str]:
     }
 
 
-def timed(fresh: list[dict[str, str]], old: list[dict[str, Any]], now: str, heartbeat: bool) -> list[dict[str, Any]]:
+def with_timestamps(
+    fresh: list[dict[str, str]], old: list[dict[str, Any]], now: str, heartbeat: bool
+) -> list[dict[str, Any]]:
     """Conditions with their times: a new transition time only if the status changed, and a new heartbeat only if it is
     due."""
     before = {c["type"]: c for c in old}
@@ -172,12 +179,12 @@ class NodeStatus:
     ) -> None:
         self._client, self._config, self._configured_cidrs = client, config, configured_cidrs
         self._runtime, self._pressures, self._used_ports = runtime, pressures, used_ports
-        self._look = asyncio.Event()
-        self.health = TaskHealth(self.look)
+        self._update_due = asyncio.Event()
+        self.health = TaskHealth(self.request_update)
         self.shutting_down = False
         self._loaded: Mapping[str, str] = {}
         # The ranges that running pods have addresses from. A new Node requests them.
-        self._had = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
+        self._previous_cidrs = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
         self._deleted = False
         self._reported = 0.0
         self.node: dict[str, Any] = {}
@@ -197,9 +204,9 @@ class NodeStatus:
 
         def on_change(event: str, node: dict[str, Any], _before: object) -> None:
             if event == "DELETED":
-                self.gone()
+                self.on_deleted()
                 return
-            for listener in (self.seen, *listeners):
+            for listener in (self.on_update, *listeners):
                 listener(node)
 
         selector = f"metadata.name={self._config.node_name}"
@@ -216,7 +223,7 @@ class NodeStatus:
     def allocatable(self) -> Mapping[str, str]:
         return allocatable(self.machine, self._config)
 
-    def seen(self, node: dict[str, Any]) -> None:
+    def on_update(self, node: dict[str, Any]) -> None:
         """Keep this revision of the Node, unless a newer one is known."""
         if revision(node) >= revision(self.node):
             self.node = node
@@ -229,7 +236,7 @@ class NodeStatus:
         if self.node is before or revision(response) >= revision(self.node):
             self.node = response
 
-    def gone(self) -> None:
+    def on_deleted(self) -> None:
         """Somebody deleted the object. It returns when the agent restarts or somebody creates it."""
         if not self._deleted:
             log.warning("the Node was deleted; restart the agent to register it again")
@@ -246,7 +253,7 @@ class NodeStatus:
     async def read(self) -> None:
         """Fetch the object. If the server does not respond, the known state stays."""
         try:
-            self.seen(await self._client.get(NODES, self._config.node_name))
+            self.on_update(await self._client.get(NODES, self._config.node_name))
         except ApiError as error:
             log.warning("could not read the Node", extra={"error": error})
 
@@ -304,7 +311,7 @@ class NodeStatus:
         # A node on which nothing ever failed has exactly a kubelet's conditions.
         if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
             fresh.insert(-1, tasks_condition(self.health.failures))
-        return timed(fresh, old, timestamp(time.time_ns()) or "", heartbeat)
+        return with_timestamps(fresh, old, timestamp(time.time_ns()) or "", heartbeat)
 
     async def report_problem(self) -> None:
         """Write only the conditions, when the agent's own state makes the node NotReady. This measures nothing."""
@@ -322,15 +329,15 @@ class NodeStatus:
         loaded = [self._loaded[tag] for tag in image.tags if tag in self._loaded]
         return list(dict.fromkeys([*image.digests, *loaded, *image.tags]))
 
-    def look(self) -> None:
-        self._look.set()
+    def request_update(self) -> None:
+        self._update_due.set()
 
     @property
     def loaded(self) -> Collection[str]:
         """Names of images that the cluster gave this node."""
         return self._loaded.keys()
 
-    async def tell_loaded(self, references: Mapping[str, str]) -> None:
+    async def report_loaded_images(self, references: Mapping[str, str]) -> None:
         """Report the images that the cluster loaded onto this node. `references` maps tags to names with digests."""
         if references != self._loaded:
             self._loaded = references
@@ -348,14 +355,14 @@ class NodeStatus:
                 return
             except ApiError as error:
                 log.warning("could not register the node", extra={"error": error})
-                if self._had and isinstance(error, Invalid):
-                    self._had = ()  # Another node has the range by now.
+                if self._previous_cidrs and isinstance(error, Invalid):
+                    self._previous_cidrs = ()  # Another node has the range by now.
                     continue
                 await asyncio.sleep(1.0)
 
     async def _register(self) -> None:
         config = self._config
-        annotations = {VOLUMES: str(config.volumes_dir.resolve()), FOLLOWS: "true"}
+        annotations = {VOLUMES_ANNOTATION: str(config.volumes_dir.resolve()), FOLLOWS: "true"}
         try:
             self.node = await self._client.get(NODES, config.node_name)
         except NotFound:
@@ -376,27 +383,27 @@ class NodeStatus:
             spec: dict[str, Any] = {"taints": [dict(taint) for taint in config.taints]}
             if not _is_ready(status):
                 spec["taints"].append(NOT_READY_TAINT)
-            body["spec"] = spec | self._range()
+            body["spec"] = spec | self._cidr_spec()
             try:
                 self.node = await self._client.create(NODES, body)
                 if self.runtime is not None:
-                    self._seen(status)
+                    self._mark_reported(status)
                 return
             except AlreadyExists:
                 self.node = await self._client.get(NODES, config.node_name)
-        await self._stand_back_from_duplicate(is_starting=True)
+        await self._stop_if_duplicate(is_starting=True)
         wanted = labels(config)
         have = self.node["metadata"].get("labels") or {}
         patch: dict[str, Any] = {}
-        told = self.node["metadata"].get("annotations") or {}
-        if any(have.get(k) != v for k, v in wanted.items()) or not annotations.items() <= told.items():
+        annotated = self.node["metadata"].get("annotations") or {}
+        if any(have.get(k) != v for k, v in wanted.items()) or not annotations.items() <= annotated.items():
             patch["metadata"] = {"labels": wanted, "annotations": annotations}
-        if self._had and not pod_cidrs(self.node):
-            patch["spec"] = self._range()
+        if self._previous_cidrs and not pod_cidrs(self.node):
+            patch["spec"] = self._cidr_spec()
         if patch:
             self.node = await self._client.patch(NODES, config.node_name, patch)
 
-    async def _stand_back_from_duplicate(self, is_starting: bool = False) -> None:
+    async def _stop_if_duplicate(self, is_starting: bool = False) -> None:
         """If the Node has another host's address, and that host renews the Lease, set `displaced` and never return."""
         name, own = self._config.node_name, self._config.node_ip
         if not (other := foreign_address(self.node, own)):
@@ -416,10 +423,12 @@ class NodeStatus:
                 self.displaced.set()
                 await asyncio.Event().wait()
 
-    def _range(self) -> dict[str, Any]:
-        return {"podCIDR": self._had[0], "podCIDRs": list(self._had)} if self._had else {}
+    def _cidr_spec(self) -> dict[str, Any]:
+        return (
+            {"podCIDR": self._previous_cidrs[0], "podCIDRs": list(self._previous_cidrs)} if self._previous_cidrs else {}
+        )
 
-    async def begin(self) -> None:
+    async def report_first_status(self) -> None:
         """Report the node's status now that its runtime is running, unless the registration already did."""
         while not self._reported:
             try:
@@ -428,7 +437,7 @@ class NodeStatus:
                 log.warning("could not update the node status", extra={"error": error})
                 await asyncio.sleep(1.0)
 
-    def _seen(self, status: dict[str, Any]) -> None:
+    def _mark_reported(self, status: dict[str, Any]) -> None:
         self._reported = time.monotonic()
         if _is_ready(status):
             self.ready.set()
@@ -437,22 +446,22 @@ class NodeStatus:
 
     async def _report(self, heartbeat: bool) -> None:
         if self._reported:
-            await self._stand_back_from_duplicate()
+            await self._stop_if_duplicate()
         due = heartbeat or time.monotonic() - self._reported > REPORT_PERIOD_SECONDS
         status = await self._status(due)
         old = self.node.get("status") or {}
         patch = {k: v for k, v in status.items() if old.get(k) != v}
-        if not due and _told(old.get("conditions") or [], status["conditions"]):
+        if not due and _has_conditions(old.get("conditions") or [], status["conditions"]):
             patch.pop("conditions", None)
-        told = {ANNOTATION: self._used_ports()}
-        more = {} if told.items() <= self._annotations.items() else {"metadata": {"annotations": told}}
+        annotated = {ANNOTATION: self._used_ports()}
+        more = {} if annotated.items() <= self._annotations.items() else {"metadata": {"annotations": annotated}}
         # The server normalizes quantities, so a difference in notation is not a change.
         if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._same_amounts(old, patch):
             return
         if patch or more:
             name, body = self._config.node_name, {"status": patch, **more}
             await self._adopt(self._client.patch(NODES, name, body, type="strategic", subresource="status"))
-        self._seen(status)
+        self._mark_reported(status)
 
     @property
     def _annotations(self) -> dict[str, str]:
@@ -461,8 +470,6 @@ class NodeStatus:
 
     @staticmethod
     def _same_amounts(old: Mapping[str, Any], patch: Mapping[str, Any]) -> bool:
-        from knarr.kits.text.quantity import quantity
-
         return all(
             value is not None and name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)
             for part, values in patch.items()
@@ -473,26 +480,26 @@ class NodeStatus:
         """Check the machine regularly, and more often while the node is not ready."""
         if STATUS_TASK in self.health.failures:
             await self.report_problem()
-            self.look()
+            self.request_update()
         while True:
             # Each write of a Node without a range requests one.
             lacks = self.lacks_range()
             soon = not self.ready.is_set() and not lacks and not self._deleted and not self._agent_problem()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(NOT_READY_POLL_SECONDS if soon else STATUS_PERIOD_SECONDS):
-                    await self._look.wait()
-            self._look.clear()
+                    await self._update_due.wait()
+            self._update_due.clear()
             try:
                 await self._report(heartbeat=lacks)
                 report_healthy()
             except NotFound:
-                self.gone()
+                self.on_deleted()
             except ApiError as error:
                 log.warning("could not update the node status", extra={"error": error})
                 await asyncio.sleep(STATUS_PERIOD_SECONDS)
 
 
-def _told(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
+def _has_conditions(there: list[dict[str, Any]], wanted: list[dict[str, Any]]) -> bool:
     by_type = {c["type"]: c for c in there}
     return all(by_type.get(c["type"]) == c for c in wanted)
 

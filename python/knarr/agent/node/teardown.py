@@ -16,7 +16,7 @@ from ..host import kubelet_directories, mounts
 from ..host.cgroups import Cgroups
 from ..images import registries
 from ..log_store.collector import collect_last_lines
-from ..pods.podspec import AGENT
+from ..pods.podspec import AGENT_LABEL
 from ..runtime import Runtime, RuntimeCallError, Sandbox
 from ..volumes.csi import records
 from . import leftovers
@@ -34,13 +34,13 @@ async def drain_and_remove(config: AgentConfig) -> None:
     directory. Raises AgentError if its containerd cannot be started to stop the remaining pods.
     """
     if config.real:
-        await (_docker(config) if config.runtime == "docker" else _sandboxes(config))
+        await (_remove_docker_pods(config) if config.runtime == "docker" else _remove_cri_pods(config))
         await asyncio.to_thread(leftovers.remove, config)
         await asyncio.to_thread(Cgroups.detect().remove_node, instance_id(config))
     await asyncio.to_thread(remove_folders, config)
 
 
-async def _sandboxes(config: AgentConfig) -> None:
+async def _remove_cri_pods(config: AgentConfig) -> None:
     from ..runtime.cri import CriRuntime
 
     own = None
@@ -54,7 +54,7 @@ async def _sandboxes(config: AgentConfig) -> None:
     )
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
-        sandboxes = await end_sandboxes(runtime, {AGENT: instance_id(config)}, collect_logs)
+        sandboxes = await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)
         if own is not None:
             for sandbox in sandboxes:
                 own.remove_shim_socket(sandbox.id)
@@ -65,7 +65,7 @@ async def _sandboxes(config: AgentConfig) -> None:
             await asyncio.to_thread(own.end_shims)
 
 
-async def _docker(config: AgentConfig) -> None:
+async def _remove_docker_pods(config: AgentConfig) -> None:
     from ..daemons.docker import answering, runtime_of
 
     if not (config.data_dir / "agent").exists():
@@ -74,13 +74,13 @@ async def _docker(config: AgentConfig) -> None:
     runtime = runtime_of(config)
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
-        await end_sandboxes(runtime, {AGENT: instance_id(config)}, collect_logs)
+        await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)
     finally:
         await runtime.close()
     await asyncio.to_thread(registries.remove_docker_certificates)
 
 
-async def end_sandboxes(
+async def remove_sandboxes(
     runtime: Runtime, labels: Mapping[str, str], collect_logs: Callable[[], Awaitable[None]]
 ) -> Sequence[Sandbox]:
     """Remove the sandboxes with these labels, and return them. Their containers get SIGTERM and two seconds to exit.

@@ -9,7 +9,7 @@ from knarr.network.linux.listeners import listeners
 from knarr.network.service_proxy.host_scanner import reserved_ports
 
 ANNOTATION = "knarr.dev/listening"
-EPHEMERAL = 32768
+EPHEMERAL_PORT_MIN = 32768
 EPHEMERAL_SECONDS = 5.0
 """A high UDP port counts once it has been open for this long. Most belong to clients and would churn the Node."""
 PORTS_MAX = 4096
@@ -26,7 +26,7 @@ class UsedPorts:
     def annotation(self, host_ports: Iterable[tuple[str, str, int]]) -> str:
         """List the ports of programs in this network namespace and the given host ports, as `TCP/22,TCP/6443`."""
         now, found = self._clock(), {each[1:] for each in listeners() if not each.is_loopback}
-        high = (each for each in found if each[0] == "udp" and each[1] >= EPHEMERAL)
+        high = (each for each in found if each[0] == "udp" and each[1] >= EPHEMERAL_PORT_MIN)
         self._first_seen = {each: self._first_seen.get(each, now) for each in high}
         found -= {each for each, seen in self._first_seen.items() if now - seen < EPHEMERAL_SECONDS}
         found |= self._reserved | {(protocol.lower(), port) for _, protocol, port in host_ports}

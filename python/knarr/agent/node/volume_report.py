@@ -25,7 +25,7 @@ class VolumeReport:
         self._reported = ""
         self._due = volumes_changed
 
-    def seen(self, node: Mapping[str, Any]) -> None:
+    def on_update(self, node: Mapping[str, Any]) -> None:
         """The Node may have lost the list, for example because it was created again."""
         reported = (node["metadata"].get("annotations") or {}).get(ANNOTATION, "")
         if reported != self._reported:

@@ -22,7 +22,7 @@ from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination
 from .hooks import HookError, run_hook
 from .limits import PodSize
-from .observed import CrashBackoff, Failure, Rejection, deleting
+from .observed import CrashBackoff, Failure, Rejection, is_deleting
 from .pleg import SETTLE_SECONDS
 from .podspec import cgroup, dns_warnings, every_container, pod_dir
 from .probes import ContainerProbes
@@ -36,17 +36,17 @@ log = logging.getLogger(__name__)
 
 
 @dataclass
-class History:
+class ContainerHistory:
     """The state of a container that lasts across its restarts."""
 
     failure: Failure | None = None
     backoff: CrashBackoff | None = None
-    told_backoff: bool = False
+    backoff_reported: bool = False
     restarting: bool = False  # It was killed in order to restart it.
 
 
 @dataclass
-class Run:
+class ContainerRun:
     """The operations in progress for one run of a container."""
 
     probes: ContainerProbes | None = None
@@ -65,17 +65,19 @@ class PodActions:
         self.uid: str = pod["metadata"]["uid"]
         self.namespace: str = pod["metadata"]["namespace"]
         self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
-        self._resizer = Resizer(shared, self.uid, pod, self._restart, lambda *words: self._tell("Normal", *words))
-        self.pod = pod = self._resizer.view(pod)
+        self._resizer = Resizer(
+            shared, self.uid, pod, self._restart, lambda *words: self._record_event("Normal", *words)
+        )
+        self.pod = pod = self._resizer.update_pod(pod)
         self.finished = False
         self.sandboxes = {s.id: s for s in sandboxes}
         self.containers = {c.id: c for c in containers}
         self._shared = shared
         self._latch = Latch()
         self._tasks = TaskSet(f"pod/{pod['metadata']['name']}")
-        self._doing: dict[tuple[str, str], asyncio.Task[Any]] = {}
-        self._histories: dict[str, History] = defaultdict(History)
-        self._runs: dict[str, Run] = defaultdict(Run)
+        self._running_actions: dict[tuple[str, str], asyncio.Task[Any]] = {}
+        self._histories: dict[str, ContainerHistory] = defaultdict(ContainerHistory)
+        self._runs: dict[str, ContainerRun] = defaultdict(ContainerRun)
         self._rejection: Rejection | None = None
         self._sandbox_retry = Backoff(0.5, 10.0)
         self._sandbox_retry_at = 0.0
@@ -89,7 +91,7 @@ class PodActions:
         self._reporter = Reporter(shared.client, pod)
         self._starter = ContainerStarter(shared.runtime, shared.images, self._volumes, shared.pools)
 
-    def _tell(self, kind: str, reason: str, message: str, container: str = "") -> None:
+    def _record_event(self, kind: str, reason: str, message: str, container: str = "") -> None:
         self._shared.recorder.pod(self.pod, kind, reason, message, container)
 
     def _context(self) -> Context:
@@ -105,11 +107,13 @@ class PodActions:
             return found
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
-        warn = partial(self._tell, "Warning")
+        warn = partial(self._record_event, "Warning")
         context = Context(
             self.pod, folder, self._sources, token, volume, None, mounts, mounts, warn, self._shares_claim
         )
-        return replace(context, inform=partial(self._tell, "Normal"), csi=shared.csi, local=shared.local_volumes)
+        return replace(
+            context, inform=partial(self._record_event, "Normal"), csi=shared.csi, local=shared.local_volumes
+        )
 
     async def volume_statistics(self) -> list[dict[str, Any]]:
         return [] if self._cleaned else await self._volumes.statistics()
@@ -124,7 +128,7 @@ class PodActions:
             for pod in self._shared.running_pods()
             if pod["metadata"]["namespace"] == self.namespace
             and pod["metadata"]["uid"] != self.uid
-            and not deleting(pod)
+            and not is_deleting(pod)
             for volume in pod["spec"].get("volumes") or ()
         )
 
@@ -159,13 +163,13 @@ class PodActions:
             self._shared.objects.use(self.uid, self.namespace, self._size.references)
         await self._shared.objects.synced(self.uid)
 
-    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
+    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """Replace the pod's sandboxes and containers by the runtime's complete records."""
         # Lists do not have the addresses, which containers that outlive their sandbox still use.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
         self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
         for container in containers.values():
-            self._take(container)
+            self._store_container(container)
         for gone in self.containers.keys() - containers.keys():
             del self.containers[gone]
         self._latch.set()
@@ -176,11 +180,11 @@ class PodActions:
         used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
         return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
 
-    def saw_container(self, container: Container) -> None:
-        self._take(container)
+    def on_container_change(self, container: Container) -> None:
+        self._store_container(container)
         self._latch.set()
 
-    def _take(self, container: Container) -> None:
+    def _store_container(self, container: Container) -> None:
         known = self.containers.get(container.id)
         if known is not None:
             container = replace(container, sandbox_id=container.sandbox_id or known.sandbox_id)
@@ -200,11 +204,11 @@ class PodActions:
 
     def _spawn(self, key: tuple[str, str], work: Any) -> None:
         task = self._tasks.spawn(work, "/".join(key))
-        self._doing[key] = task
+        self._running_actions[key] = task
 
         def done(ended: asyncio.Task[Any]) -> None:
-            if self._doing.get(key) is ended:
-                del self._doing[key]
+            if self._running_actions.get(key) is ended:
+                del self._running_actions[key]
             if not ended.cancelled() and (error := ended.exception()) is not None:
                 self._action_failed(key, error)
             self._latch.set()
@@ -218,51 +222,53 @@ class PodActions:
             self._runs[key[1]].grace = None
 
     def _cancel(self, *kinds: str) -> None:
-        for (kind, _), task in self._doing.items():
+        for (kind, _), task in self._running_actions.items():
             if kind in kinds:
                 task.cancel()
 
     def begin(self, action: steps.Action) -> None:
         match action:
             case steps.CreateSandbox(attempt):
-                self._once("sandbox", "", lambda: self._create_sandbox(attempt))
+                self._spawn_once("sandbox", "", lambda: self._create_sandbox(attempt))
             case steps.StopSandbox(sandbox_id):
-                self._once("stop", sandbox_id, lambda: self._stop_sandbox(sandbox_id))
+                self._spawn_once("stop", sandbox_id, lambda: self._stop_sandbox(sandbox_id))
             case steps.RemoveSandbox(sandbox_id):
-                self._once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
+                self._spawn_once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
             case steps.StartContainer(name, restarts, backoff):
-                self._once("start", name, lambda: self._start_container(name, restarts, backoff))
+                self._spawn_once("start", name, lambda: self._start_container(name, restarts, backoff))
             case steps.KillContainer():
                 self._kill(action)
             case steps.RemoveContainer(container_id):
-                self._once("remove", container_id, lambda: self._remove_container(container_id))
+                self._spawn_once("remove", container_id, lambda: self._remove_container(container_id))
             case steps.Cleanup():
-                self._once("cleanup", "", self._cleanup)
+                self._spawn_once("cleanup", "", self._cleanup)
             case steps.Forget():
-                self._once("forget", "", self._forget)
+                self._spawn_once("forget", "", self._forget)
             case steps.Reject(rejection):
-                self._tell("Normal", rejection.reason, rejection.message)
+                self._record_event("Normal", rejection.reason, rejection.message)
                 self._rejection = rejection
                 self._latch.set()
 
-    def _once(self, what: str, which: str, work: Callable[[], Any]) -> None:
-        if (what, which) not in self._doing:
+    def _spawn_once(self, what: str, which: str, work: Callable[[], Any]) -> None:
+        if (what, which) not in self._running_actions:
             self._spawn((what, which), work())
 
     async def _create_sandbox(self, attempt: int) -> None:
         shared, facts = self._shared, self._shared.facts()
         if attempt and any(c.state is not ContainerState.CREATED for c in self.containers.values()):
-            self._tell("Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
+            self._record_event("Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
         if self.pod["spec"].get("resourceClaims"):
             # The scheduler does not bind such pods, so somebody has bound this one manually.
             why = "no device driver is registered on this node"
-            self._tell("Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}")
+            self._record_event(
+                "Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}"
+            )
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             return
         for warning in dns_warnings(self.pod, facts):
-            self._tell("Warning", "DNSConfigForming", warning)
+            self._record_event("Warning", "DNSConfigForming", warning)
         try:
-            spec = self._starter.box(self.pod, facts, attempt)
+            spec = self._starter.sandbox_request(self.pod, facts, attempt)
             if shared.pid_shares is not None:
                 await shared.pid_shares.configure_pod(spec.cgroup_parent, pod_limits(self.pod))
             self._starter.prepare_pod(self.pod, facts)
@@ -270,7 +276,7 @@ class PodActions:
             sandbox_id = await shared.runtime.run_sandbox(spec)
             sandbox = await shared.runtime.sandbox(sandbox_id)
         except (RuntimeCallError, OSError) as error:
-            self._tell("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
+            self._record_event("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             await self._adopt_reserved(attempt)
             return
@@ -307,19 +313,19 @@ class PodActions:
         try:
             await self._shared.runtime.stop_sandbox(sandbox_id)
         except RuntimeCallError as error:
-            self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
+            self._record_event("Warning", "FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(2.0)
             return
         self._stopped_sandboxes.add(sandbox_id)
         if sandbox_id in self.sandboxes:
             self.sandboxes[sandbox_id] = replace(self.sandboxes[sandbox_id], ready=False)
         for container in [c for c in self.containers.values() if c.sandbox_id == sandbox_id]:
-            await self._look(container.id)
+            await self._refresh_container(container.id)
 
-    async def _look(self, container_id: str, sandbox_id: str = "") -> None:
+    async def _refresh_container(self, container_id: str, sandbox_id: str = "") -> None:
         try:
             container = await self._shared.runtime.container(container_id)
-            self._take(replace(container, sandbox_id=container.sandbox_id or sandbox_id))
+            self._store_container(replace(container, sandbox_id=container.sandbox_id or sandbox_id))
         except RuntimeCallError as error:
             if error.not_found:
                 self.containers.pop(container_id, None)
@@ -374,7 +380,7 @@ class PodActions:
                 attempt,
                 restarts,
                 facts,
-                lambda kind, reason, message: self._tell(kind, reason, message, name),
+                lambda kind, reason, message: self._record_event(kind, reason, message, name),
                 targets[0].id if targets else "",
             )
         except StartFailed as failed:
@@ -388,15 +394,15 @@ class PodActions:
             if failed.container_id:
                 history.restarting = False  # the restart policy decides about the new container
                 history.backoff = backoff or history.backoff
-                await self._look(failed.container_id, sandbox.id)
+                await self._refresh_container(failed.container_id, sandbox.id)
             return
         self._resizer.started(container.id, spec.get("resources"))
-        self._histories[name] = History(backoff=backoff or history.backoff)
+        self._histories[name] = ContainerHistory(backoff=backoff or history.backoff)
         hook = ((spec.get("lifecycle") or {}).get("postStart")) or {}
         if hook:
             self._runs[container.id].post_start = True
-        self._take(replace(container, sandbox_id=sandbox.id))
-        if shared.pleg.ended_unseen(container.id):
+        self._store_container(replace(container, sandbox_id=sandbox.id))
+        if shared.pleg.exited_during_start(container.id):
             self._tasks.spawn(shared.pleg.await_exit(self, container.id), f"ended/{name}")
         if hook:
             self._latch.set()
@@ -405,12 +411,14 @@ class PodActions:
     async def _stop_unknown(self, name: str) -> None:
         """A container whose state the runtime has lost may still run, and must not do so twice. Raises StartFailed."""
         for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
-            self._tell("Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name)
+            self._record_event(
+                "Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name
+            )
             try:
                 await self._shared.runtime.stop_container(container.id, steps.grace_seconds(self.pod))
             except RuntimeCallError as error:
                 raise StartFailed("KillContainerError", str(error)) from None
-            await self._look(container.id)
+            await self._refresh_container(container.id)
 
     async def _sandbox_died(self, sandbox: Sandbox, delays: Sequence[float]) -> bool:
         """Check now, and again after each of these delays (in seconds) as long as the sandbox is reported ready."""
@@ -438,7 +446,7 @@ class PodActions:
             await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
             log.info("postStart failed", extra={"container": spec["name"], "error": error})
-            self._tell("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
+            self._record_event("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
             grace = steps.grace_seconds(self.pod)
             self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
         else:
@@ -456,9 +464,11 @@ class PodActions:
         if under_way is not None and under_way <= action.grace:
             return
         key = ("kill", action.id)
-        if key in self._doing:
-            self._doing[key].cancel()
-        if (start := self._doing.get(("start", action.name))) is not None and (deleting(self.pod) or self._gone):
+        if key in self._running_actions:
+            self._running_actions[key].cancel()
+        if (start := self._running_actions.get(("start", action.name))) is not None and (
+            is_deleting(self.pod) or self._gone
+        ):
             start.cancel()
         if action.message.endswith("will be restarted"):
             self._histories[action.name].restarting = True
@@ -479,7 +489,7 @@ class PodActions:
         spec = next((c for c in every_container(self.pod) if c["name"] == action.name), None)
         deadline = shared.clock() + action.grace
         if first:
-            self._tell("Normal", "Killing", action.message, action.name)
+            self._record_event("Normal", "Killing", action.message, action.name)
             hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
             if spec is not None and hook and action.grace > 0:
                 await self._pre_stop(spec, action.id, hook, action.grace)
@@ -492,10 +502,10 @@ class PodActions:
             await shared.runtime.stop_container(action.id, seconds)
         except RuntimeCallError as error:
             self._runs[action.id].grace = None
-            self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
+            self._record_event("Warning", "FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(1.0)
             return
-        await self._look(action.id)
+        await self._refresh_container(action.id)
 
     async def _pre_stop(
         self, spec: Mapping[str, Any], container_id: str, hook: Mapping[str, Any], grace: float
@@ -507,7 +517,7 @@ class PodActions:
             log.info(
                 "preStop failed", extra={"container": spec["name"], "error": str(error) or "the grace period is over"}
             )
-            self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
+            self._record_event("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
 
     async def _cleanup(self) -> None:
         shared, facts = self._shared, self._shared.facts()
@@ -534,7 +544,7 @@ class PodActions:
 
     async def _forget(self) -> None:
         if not self._gone:
-            await self._reporter.flushed()
+            await self._reporter.flush()
             await self._reporter.delete()
         for sandbox_id in list(self.sandboxes):
             await self._remove_sandbox(sandbox_id)

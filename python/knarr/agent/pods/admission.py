@@ -69,27 +69,27 @@ def check_os(request: Request) -> Rejection | None:
 def check_resources(request: Request) -> Rejection | None:
     allocatable = request.node["status"].get("allocatable") or {}
     if len(request.others) >= (capacity := whole(amount(allocatable, "pods"))):
-        return _insufficient("pods", 1, len(request.others), capacity)
+        return _resource_rejection("pods", 1, len(request.others), capacity)
     for index, name in enumerate(RESOURCES):
         if wanted := request.own.requests[index]:
             used = sum(other.requests[index] for other in request.others)
             capacity = (milli if name == "cpu" else whole)(amount(allocatable, name))
             if wanted + used > capacity:
-                return _insufficient(name, wanted, used, capacity)
+                return _resource_rejection(name, wanted, used, capacity)
     for name, wanted in pod_total(request.pod["spec"], "requests").items():
         if name.startswith("hugepages-") and wanted > (capacity := whole(amount(allocatable, name))):
-            return _insufficient(name, wanted, 0, capacity)
+            return _resource_rejection(name, wanted, 0, capacity)
     return None
 
 
 def check_placement(request: Request) -> Rejection | None:
     node, ports, placement = request.node, request.own.ports, Placement(request.pod["spec"])
     if not placement.selects(node["metadata"]["name"], node["metadata"].get("labels")):
-        return _predicate("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
-    if ports and _collide(ports, {taken for other in request.others for taken in other.ports}):
-        return _predicate("NodePorts", "node(s) didn't have free ports for the requested pod ports")
+        return _predicate_rejection("NodeAffinity", "node(s) didn't match Pod's node affinity/selector")
+    if ports and _ports_conflict(ports, {taken for other in request.others for taken in other.ports}):
+        return _predicate_rejection("NodePorts", "node(s) didn't have free ports for the requested pod ports")
     if not placement.tolerates((node.get("spec") or {}).get("taints"), "NoExecute"):
-        return _predicate("TaintToleration", "node(s) had taints that the pod didn't tolerate")
+        return _predicate_rejection("TaintToleration", "node(s) had taints that the pod didn't tolerate")
     return None
 
 
@@ -115,16 +115,16 @@ def admit(
     return next(filter(None, (handler(request) for handler in handlers)), None)
 
 
-def _predicate(name: str, reason: str) -> Rejection:
+def _predicate_rejection(name: str, reason: str) -> Rejection:
     return Rejection(name, f"Predicate {name} failed: {reason}")
 
 
-def _insufficient(name: str, wanted: int, used: int, capacity: int) -> Rejection:
+def _resource_rejection(name: str, wanted: int, used: int, capacity: int) -> Rejection:
     text = f"Node didn't have enough resource: {name}, requested: {wanted}, used: {used}, capacity: {capacity}"
     return Rejection(f"OutOf{name}", text)
 
 
-def _collide(ports: Iterable[tuple[str, str, int]], taken: set[tuple[str, str, int]]) -> bool:
+def _ports_conflict(ports: Iterable[tuple[str, str, int]], taken: set[tuple[str, str, int]]) -> bool:
     """A port is an address, a protocol and a number. The address "" stands for all."""
     anywhere = {port[1:] for port in taken}
     return any(port in taken or ("", *port[1:]) in taken or (not port[0] and port[1:] in anywhere) for port in ports)

@@ -12,12 +12,12 @@ from typing import Any
 
 from knarr.kits import tree
 
-from ..images.pull import ImageError, Images, Tell
+from ..images.pull import ImageError, Images, RecordEvent
 from ..pools import Pools
 from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
 from ..volumes import MountLost, PodVolumes
 from . import isolation
-from .env import ConfigError, not_utf8
+from .env import ConfigError, binary_variable_names
 from .podspec import (
     CONTAINER_NAME,
     POD_UID,
@@ -56,13 +56,13 @@ class ContainerStarter:
         self._pools = pools
         self._creating = asyncio.Lock()  # each request may have megabytes of variables
         self._runtime, self._images, self._volumes = runtime, images, volumes
-        self._box: SandboxSpec | None = None
+        self._sandbox_request: SandboxSpec | None = None
 
-    def box(self, pod: Mapping[str, Any], facts: NodeFacts, attempt: int) -> SandboxSpec:
+    def sandbox_request(self, pod: Mapping[str, Any], facts: NodeFacts, attempt: int) -> SandboxSpec:
         """The sandbox's original request; its containers are created with the same values."""
-        if self._box is None or self._box.attempt != attempt:
-            self._box = sandbox_spec(pod, facts, attempt)
-        return self._box
+        if self._sandbox_request is None or self._sandbox_request.attempt != attempt:
+            self._sandbox_request = sandbox_spec(pod, facts, attempt)
+        return self._sandbox_request
 
     def prepare_pod(self, pod: Mapping[str, Any], facts: NodeFacts) -> None:
         """Create the folders that the sandbox needs."""
@@ -79,7 +79,7 @@ class ContainerStarter:
         attempt: int,
         restarts: int,
         facts: NodeFacts,
-        tell: Tell,
+        record_event: RecordEvent,
         target: str = "",
     ) -> Container:
         """Pull, create, start. Returns the running container. Raises StartFailed; records the Events.
@@ -88,16 +88,18 @@ class ContainerStarter:
         """
         name = container["name"]
         # Runtimes allow a privileged container only if this request says so, and an ephemeral one can be the first.
-        box = replace(self.box(pod, facts, sandbox.attempt), security=sandbox_security(pod))
+        sandbox_request = replace(self.sandbox_request(pod, facts, sandbox.attempt), security=sandbox_security(pod))
         try:
             names = dict.fromkeys(each.get("name", "") for each in pod["spec"].get("imagePullSecrets") or ())
             secrets = [facts.sources.secrets.get(each) for each in names]
-            reference, image = await self._images.ensure(pod["metadata"]["uid"], container, box, secrets, tell)
+            reference, image = await self._images.ensure(
+                pod["metadata"]["uid"], container, sandbox_request, secrets, record_event
+            )
         except ImageError as error:
-            tell("Warning", "Failed", f"Error: {error.reason}")
+            record_event("Warning", "Failed", f"Error: {error.reason}")
             raise StartFailed(error.reason, error.message, error.retry_at) from None
         except ConfigError as error:
-            raise _misconfigured(error, tell) from None
+            raise _report_config_error(error, record_event) from None
 
         async def configure(mounts: tuple[Mount, ...]) -> ContainerSpec:
             async with self._pools.loop_seconds.computing():
@@ -106,53 +108,57 @@ class ContainerStarter:
             security = with_groups(spec.security, self._volumes.groups())
             spec = replace(spec, namespaces=replace(spec.namespaces, target=target), security=security)
             if facts.real:
-                support = await isolation.probe(self._runtime, container, spec)
+                support = await isolation.detect_support(self._runtime, container, spec)
                 spec = isolation.enforce(pod, container, spec, support)
                 if spec.security.selinux is not None and not support.runtime_selinux:
-                    tell("Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux")
+                    record_event(
+                        "Warning", "SELinuxDisabled", "seLinuxOptions have no effect: this node does not use SELinux"
+                    )
             return spec
 
         try:
             prepared = await self._mounts(pod, container, sandbox, attempt, facts)
             async with self._creating, self._pools.creations.hold():
-                container_id = await self._submit(sandbox.id, await configure(prepared), box, tell)
+                container_id = await self._submit(sandbox.id, await configure(prepared), sandbox_request, record_event)
         except (OSError, RuntimeCallError) as error:
-            raise _misconfigured(error, tell) from None
-        tell("Normal", "Created", f"Created container: {name}")
+            raise _report_config_error(error, record_event) from None
+        record_event("Normal", "Created", f"Created container: {name}")
         try:
             await self._runtime.start_container(container_id)
         except RuntimeCallError as error:
-            tell("Warning", "Failed", f"Error: {error.details}")
+            record_event("Warning", "Failed", f"Error: {error.details}")
             raise StartFailed("RunContainerError", error.details, container_id=container_id) from None
-        tell("Normal", "Started", f"Started container {name}")
+        record_event("Normal", "Started", f"Started container {name}")
         return await self._runtime.container(container_id)
 
-    async def _submit(self, sandbox_id: str, spec: ContainerSpec, box: SandboxSpec, tell: Tell) -> str:
+    async def _submit(
+        self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec, record_event: RecordEvent
+    ) -> str:
         """Returns the id of the new container. Raises StartFailed."""
-        if binary := not_utf8(spec.env):
+        if binary := binary_variable_names(spec.env):
             text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
         else:
             try:
-                return await self._create(sandbox_id, spec, box)
+                return await self._create(sandbox_id, spec, sandbox_request)
             except RuntimeCallError as error:
                 text = error.details
-        tell("Warning", "Failed", f"Error: {text}")
+        record_event("Warning", "Failed", f"Error: {text}")
         raise StartFailed("CreateContainerError", text)
 
-    async def _create(self, sandbox_id: str, spec: ContainerSpec, box: SandboxSpec) -> str:
+    async def _create(self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec) -> str:
         """If an earlier call succeeded but its response was lost, the name is taken: remove that container, once."""
         try:
-            return await self._runtime.create_container(sandbox_id, spec, box)
+            return await self._runtime.create_container(sandbox_id, spec, sandbox_request)
         except RuntimeCallError as error:
             if "is reserved for" not in str(error):
                 raise
             # The text may quote the pod's spec, so an id in it proves nothing.
-            own = await self._runtime.containers({POD_UID: box.uid, CONTAINER_NAME: spec.name})
+            own = await self._runtime.containers({POD_UID: sandbox_request.uid, CONTAINER_NAME: spec.name})
             stale = next((container for container in own if container.attempt == spec.attempt), None)
             if stale is None:
                 raise
             await self._runtime.remove_container(stale.id)
-            return await self._runtime.create_container(sandbox_id, spec, box)
+            return await self._runtime.create_container(sandbox_id, spec, sandbox_request)
 
     async def _mounts(
         self, pod: Mapping[str, Any], container: Mapping[str, Any], sandbox: Sandbox, attempt: int, facts: NodeFacts
@@ -170,11 +176,11 @@ class ContainerStarter:
         return await self._volumes.disk.run(prepare)
 
 
-def _misconfigured(error: Exception, tell: Tell) -> StartFailed:
+def _report_config_error(error: Exception, record_event: RecordEvent) -> StartFailed:
     if isinstance(error, MountLost):
-        tell("Warning", "FailedMount", str(error))
+        record_event("Warning", "FailedMount", str(error))
     else:
-        tell("Warning", "Failed", f"Error: {error}")
+        record_event("Warning", "Failed", f"Error: {error}")
     return StartFailed("CreateContainerConfigError", str(error))
 
 

@@ -188,7 +188,7 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
     return made
 
 
-def _links(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def _linked_services(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """The Services for which a pod gets variables: those of its namespace if it enables service links, and always the
     API server's."""
     namespace = pod["metadata"]["namespace"]
@@ -207,7 +207,7 @@ def _links(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> lis
 def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: Sources) -> dict[str, str]:
     """The container's variables in order. Raises ConfigError if an object or key is missing and not optional."""
     namespace = pod["metadata"]["namespace"]
-    services = service_variables(_links(pod, sources.services))
+    services = service_variables(_linked_services(pod, sources.services))
     own: dict[str, str] = {}
     size = count = 0
     for source in container.get("envFrom") or ():
@@ -220,7 +220,7 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     for variable in container.get("env") or ():
         name, origin = variable["name"], variable.get("valueFrom")
         if origin:
-            value = _referred(pod, container, origin, sources)
+            value = _resolve_value_from(pod, container, origin, sources)
             if value is None:
                 continue
         else:
@@ -233,7 +233,7 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     return services | result
 
 
-def not_utf8(variables: Iterable[tuple[str, str]]) -> list[str]:
+def binary_variable_names(variables: Iterable[tuple[str, str]]) -> list[str]:
     """The names of the variables with binary values, which only Secrets can have. No runtime's API can carry them."""
     return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
 
@@ -246,7 +246,7 @@ def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) ->
             if ref.get("optional"):
                 return {}
             raise ConfigError(f'configmap "{ref.get("name", "")}" not found')
-        return _prefixed(prefix, found.get("data") or {})
+        return _add_prefix(prefix, found.get("data") or {})
     ref = source.get("secretRef") or {}
     found = sources.secrets.get(ref.get("name", ""))
     if found is None:
@@ -254,15 +254,15 @@ def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) ->
             return {}
         raise ConfigError(f'secret "{ref.get("name", "")}" not found')
     data = found.get("data") or {}
-    return _prefixed(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
+    return _add_prefix(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
 
 
-def _prefixed(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
+def _add_prefix(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
     _check_size(len(prefix) * len(data))
     return {prefix + key: value for key, value in sorted(data.items())}
 
 
-def _referred(
+def _resolve_value_from(
     pod: Mapping[str, Any], container: Mapping[str, Any], origin: Mapping[str, Any], sources: Sources
 ) -> str | None:
     """The value of a valueFrom; None if it is optional and missing."""

@@ -9,7 +9,7 @@ from typing import Any
 from knarr.kits.tasks import describe_error
 
 from ..runtime import Runtime, RuntimeCallError
-from .probe_requests import PLAIN, exec_output, http_get, resolve_port, target_host
+from .probe_requests import PLAIN_HTTP_ERROR, exec_output, http_get, resolve_port, target_host
 
 
 class HookError(Exception):
@@ -49,7 +49,7 @@ async def _run(
             raise HookError(str(error)) from None
         where = (host, port, 3600.0, "kube-lifecycle/1.34")
         outcome = await http_get(action, *where)
-        if PLAIN in outcome.text:
+        if PLAIN_HTTP_ERROR in outcome.text:
             # Credentials that were meant for TLS must not travel without it.
             headers = [each for each in action.get("httpHeaders") or () if each["name"].lower() != "authorization"]
             outcome = await http_get({**action, "scheme": "HTTP", "httpHeaders": headers}, *where)

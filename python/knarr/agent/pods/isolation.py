@@ -27,7 +27,7 @@ UNCONFINED_TYPES = ("spc_t", "unconfined_t")
 
 
 @dataclass(frozen=True)
-class Support:
+class IsolationSupport:
     """The isolation features that the node can enforce."""
 
     apparmor: bool = False
@@ -38,7 +38,7 @@ class Support:
     masked_paths: tuple[str, ...] = ()  # paths that exist only on some hosts
 
 
-async def probe(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> Support:
+async def detect_support(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> IsolationSupport:
     """The runtime is asked only if its response matters for this container. Raises RuntimeCallError."""
     host = _host_support()
     recursive = any(mount.get("recursiveReadOnly") for mount in container.get("volumeMounts") or ())
@@ -53,11 +53,11 @@ async def probe(runtime: Runtime, container: Mapping[str, Any], spec: ContainerS
     )
 
 
-def _host_support() -> Support:
+def _host_support() -> IsolationSupport:
     apparmor = False
     with suppress(FileNotFoundError):
         apparmor = APPARMOR_ENABLED.read_text().startswith("Y")
-    return Support(apparmor, SELINUX_ENFORCE.exists(), masked_paths=thermal_paths())
+    return IsolationSupport(apparmor, SELINUX_ENFORCE.exists(), masked_paths=thermal_paths())
 
 
 @cache
@@ -67,7 +67,7 @@ def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
 
 
 def enforce(
-    pod: Mapping[str, Any], container: Mapping[str, Any], spec: ContainerSpec, support: Support
+    pod: Mapping[str, Any], container: Mapping[str, Any], spec: ContainerSpec, support: IsolationSupport
 ) -> ContainerSpec:
     """The spec with the mount options for this node. Its mounts begin with the container's volumeMounts. Raises
     ConfigError if the container would be less isolated than the pod requires."""
@@ -91,7 +91,7 @@ def enforce(
     return replace(spec, mounts=tuple(mounts), security=security, annotations={**spec.annotations, **annotations})
 
 
-def _check_selinux(label: SELinuxLabel, support: Support) -> None:
+def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
     if support.runtime_selinux or label.type in UNCONFINED_TYPES:
         return
     if support.host_selinux:
@@ -101,7 +101,7 @@ def _check_selinux(label: SELinuxLabel, support: Support) -> None:
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
 
 
-def _is_recursive(pod: Mapping[str, Any], mount: Mapping[str, Any], support: Support) -> bool:
+def _is_recursive(pod: Mapping[str, Any], mount: Mapping[str, Any], support: IsolationSupport) -> bool:
     # Only the default handler's features are known.
     possible = support.recursive_readonly and not pod["spec"].get("runtimeClassName")
     mode = mount.get("recursiveReadOnly")

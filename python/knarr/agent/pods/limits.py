@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..pools import Pools
-from .podspec import every_container, referenced
+from .podspec import every_container, object_references
 
 REASON = "NodeLimitExceeded"
 CONTAINERS_MAX = 250
@@ -34,7 +34,7 @@ class PodSize:
         containers, volumes = every_container(pod), pod["spec"].get("volumes") or ()
         mounts = [mount for container in containers for mount in container.get("volumeMounts") or ()]
         sources = (source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ())
-        self.references = referenced(pod)
+        self.references = object_references(pod)
         counts = (
             ("containers", len(containers), CONTAINERS_MAX),
             ("init containers", len(pod["spec"].get("initContainers") or ()), INIT_CONTAINERS_MAX),
@@ -46,7 +46,7 @@ class PodSize:
         beyond = (f"the pod has {count} {what}; the limit is {limit}" for what, count, limit in counts if count > limit)
         self.excess = next(beyond, "")
         if self.excess:  # No ephemeral container starts, so their objects are not needed.
-            self.references = referenced({**pod, "spec": {**pod["spec"], "ephemeralContainers": []}})
+            self.references = object_references({**pod, "spec": {**pod["spec"], "ephemeralContainers": []}})
         self._containers = len(containers)
         self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
 

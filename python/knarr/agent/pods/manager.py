@@ -26,7 +26,7 @@ from ..node.status import NodeStatus
 from ..node.teardown import pods_on_disk
 from . import limits
 from .admission import Handler, admit
-from .observed import Rejection, deleting, is_finished
+from .observed import Rejection, is_deleting, is_finished
 from .pleg import PodRecords
 from .shared import Shared
 from .table import ParkedPod, PodTable
@@ -113,7 +113,7 @@ class PodManager:
         has_leftovers = uid in self._leftovers
         self._unpark(namespace, uid)
         if uid in self._table.workers:
-            self._table.workers[uid].deleted()
+            self._table.workers[uid].on_deleted()
         elif has_leftovers:
             self._orphans.remove_if_unknown(uid)
 
@@ -122,7 +122,7 @@ class PodManager:
         metadata, workers = pod["metadata"], self._table.workers
         namespace, uid = metadata["namespace"], metadata["uid"]
         metadata.pop("managedFields", None)
-        entry = ParkedPod(metadata["name"], limits.memory_bytes(pod), metadata["resourceVersion"], deleting(pod))
+        entry = ParkedPod(metadata["name"], limits.memory_bytes(pod), metadata["resourceVersion"], is_deleting(pod))
         if uid in workers:
             workers[uid].update(pod)
         elif self._node.shutting_down:

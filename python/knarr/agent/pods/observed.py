@@ -47,7 +47,7 @@ class Rejection:
 
 
 @dataclass(frozen=True)
-class Observed:
+class ObservedState:
     sandboxes: tuple[Sandbox, ...] = ()  # newest first
     containers: Mapping[str, tuple[Container, ...]] = field(default_factory=dict)  # by name, newest first
     probes: Mapping[str, ProbeState] = field(default_factory=dict)  # by container id
@@ -93,7 +93,7 @@ def _rfc3339(second: int) -> str:
     return format_time(second)
 
 
-def deleting(pod: Mapping[str, Any]) -> bool:
+def is_deleting(pod: Mapping[str, Any]) -> bool:
     return bool(pod["metadata"].get("deletionTimestamp"))
 
 

@@ -17,7 +17,7 @@ from knarr.kits.tasks import Backoff, TaskSet, report_failure, report_healthy
 
 from .. import metrics
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
-from .podspec import AGENT, POD_UID
+from .podspec import AGENT_LABEL, POD_UID
 
 log = logging.getLogger(__name__)
 
@@ -37,9 +37,9 @@ class Worker(Protocol):
     sandboxes: dict[str, Sandbox]
     containers: dict[str, Container]
 
-    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None: ...
+    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None: ...
 
-    def saw_container(self, container: Container) -> None: ...
+    def on_container_change(self, container: Container) -> None: ...
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class Pleg:
         workers: Callable[[], Mapping[str, Worker]],
         orphan: Callable[[str], None],
     ) -> None:
-        self._runtime, self._labels = runtime, {AGENT: instance}
+        self._runtime, self._labels = runtime, {AGENT_LABEL: instance}
         self._workers, self._orphan = workers, orphan
         self._events = False
         self._unknown: dict[str, None] = {}
@@ -119,23 +119,23 @@ class Pleg:
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False
-                await self._ended(container_id)
+                await self._handle_exit(container_id)
         finally:
             del self._checking[container_id]
 
-    async def _ended(self, container_id: str) -> None:
+    async def _handle_exit(self, container_id: str) -> None:
         for worker in list(self._workers().values()):
             if container_id in worker.containers:
                 await self.await_exit(worker, container_id)
                 return
             if container_id in worker.sandboxes:
-                await self._look_sandbox(worker, container_id)
+                await self._await_sandbox_exit(worker, container_id)
                 return
         self._unknown[container_id] = None
         if len(self._unknown) > UNKNOWN_MAX:
             del self._unknown[next(iter(self._unknown))]
 
-    def ended_unseen(self, container_id: str) -> bool:
+    def exited_during_start(self, container_id: str) -> bool:
         """Whether the container exited during its start, before its worker knew its id."""
         return self._unknown.pop(container_id, container_id) is None
 
@@ -147,18 +147,18 @@ class Pleg:
             except RuntimeCallError:
                 return
             if container.state is not ContainerState.RUNNING:
-                worker.saw_container(container)
+                worker.on_container_change(container)
                 return
             await asyncio.sleep(delay)
 
-    async def _look_sandbox(self, worker: Worker, sandbox_id: str) -> None:
+    async def _await_sandbox_exit(self, worker: Worker, sandbox_id: str) -> None:
         for delay in SETTLE_SECONDS:
             try:
                 sandbox = await self._runtime.sandbox(sandbox_id)
             except RuntimeCallError:
                 return
             if not sandbox.ready:
-                worker.saw({**worker.sandboxes, sandbox_id: sandbox}, worker.containers)
+                worker.on_relist({**worker.sandboxes, sandbox_id: sandbox}, worker.containers)
                 return
             await asyncio.sleep(delay)
 
@@ -235,4 +235,4 @@ class Pleg:
                 known_container if same and known_container is not None else await self._container(container)
             )
         if held == (worker.sandboxes, worker.containers):
-            worker.saw(new_boxes, new_containers)
+            worker.on_relist(new_boxes, new_containers)

@@ -34,7 +34,7 @@ TERMINATION_PATH = "io.kubernetes.container.terminationMessagePath"
 TERMINATION_POLICY = "io.kubernetes.container.terminationMessagePolicy"
 CONTAINER_PORTS = "io.kubernetes.container.ports"
 POD_GRACE = "io.kubernetes.pod.terminationGracePeriod"
-AGENT = "knarr.dev/agent"
+AGENT_LABEL = "knarr.dev/agent"
 
 LOCAL_HOSTS = (
     "127.0.0.1\tlocalhost",
@@ -116,12 +116,12 @@ def hostname(pod: Mapping[str, Any], cluster_domain: str) -> tuple[str, str]:
     """Return the hostname, and the fully qualified domain or ""."""
     spec, metadata = pod["spec"], pod["metadata"]
     if spec.get("hostnameOverride"):
-        return _word(spec["hostnameOverride"]), ""
+        return _as_single_word(spec["hostnameOverride"]), ""
     name = spec.get("hostname") or metadata["name"][:HOSTNAME_BYTES_MAX].rstrip("-.")
     domain = ""
     if spec.get("subdomain"):
         domain = f"{spec['subdomain']}.{metadata['namespace']}.svc.{cluster_domain}"
-    return _word(name), _word(domain)
+    return _as_single_word(name), _as_single_word(domain)
 
 
 def parse_resolv_conf(text: str) -> tuple[list[str], list[str], list[str]]:
@@ -157,7 +157,7 @@ def _reachable_from_pods(server: str) -> bool:
     return not (address.is_loopback or address.is_unspecified or (address.version == 6 and address.is_link_local))
 
 
-def _word(text: str) -> str:
+def _as_single_word(text: str) -> str:
     """A user's text as one word of a hosts file or resolv.conf. Neither format has an escape for separators."""
     return re.sub(r"[^!-~]|[#;]", "_", text)
 
@@ -165,7 +165,7 @@ def _word(text: str) -> str:
 def dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, ...], tuple[str, ...], tuple[str, ...]]:
     """Return the nameservers, search domains and options for the pod's resolv.conf."""
     servers, searches, options = _requested_dns(pod, node)
-    return servers[:DNS_SERVERS_MAX], _fitting(searches), options
+    return servers[:DNS_SERVERS_MAX], _truncate_searches(searches), options
 
 
 def dns_warnings(pod: Mapping[str, Any], node: NodeFacts) -> list[str]:
@@ -175,7 +175,7 @@ def dns_warnings(pod: Mapping[str, Any], node: NodeFacts) -> list[str]:
     if len(servers) > DNS_SERVERS_MAX:
         omitted = "Nameserver limits were exceeded, some nameservers have been omitted"
         warnings.append(f"{omitted}, the applied nameserver line is: {' '.join(servers[:DNS_SERVERS_MAX])}")
-    if (fitting := _fitting(searches)) != searches:
+    if (fitting := _truncate_searches(searches)) != searches:
         omitted = "Search Line limits were exceeded, some search paths have been omitted"
         warnings.append(f"{omitted}, the applied search line is: {' '.join(fitting)}")
     return warnings
@@ -209,7 +209,7 @@ def _requested_dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, 
     return _unique_words(servers), _unique_words(searches), _unique_words(options)
 
 
-def _fitting(searches: Sequence[str]) -> tuple[str, ...]:
+def _truncate_searches(searches: Sequence[str]) -> tuple[str, ...]:
     """The search domains within the resolvers' limits. Some versions of glibc abort at a name that is too long."""
     kept = [name for name in searches[:DNS_SEARCHES_MAX] if len(name) <= DNS_NAME_BYTES_MAX]
     while len(" ".join(kept)) > DNS_SEARCH_LINE_BYTES_MAX:
@@ -218,7 +218,7 @@ def _fitting(searches: Sequence[str]) -> tuple[str, ...]:
 
 
 def _unique_words(values: Iterable[str]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(map(_word, values)))
+    return tuple(dict.fromkeys(map(_as_single_word, values)))
 
 
 def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, host_file: str) -> str:
@@ -234,7 +234,12 @@ def hosts_file(pod: Mapping[str, Any], ips: Sequence[str], cluster_domain: str, 
     if aliases := spec.get("hostAliases"):
         text += "\n# Entries added by HostAliases.\n"
         for alias in aliases:
-            text += _word(alias["ip"]) + "\t" + "\t".join(map(_word, alias.get("hostnames") or ())) + "\n"
+            text += (
+                _as_single_word(alias["ip"])
+                + "\t"
+                + "\t".join(map(_as_single_word, alias.get("hostnames") or ()))
+                + "\n"
+            )
     return text
 
 
@@ -244,7 +249,7 @@ def identity_labels(pod: Mapping[str, Any], instance: str) -> dict[str, str]:
         POD_NAME: metadata["name"],
         POD_NAMESPACE: metadata["namespace"],
         POD_UID: metadata["uid"],
-        AGENT: instance,
+        AGENT_LABEL: instance,
     }
 
 
@@ -377,7 +382,7 @@ def subpath(mount: Mapping[str, Any], container_variables: Callable[[], Mapping[
     return path
 
 
-def referenced(pod: Mapping[str, Any]) -> set[tuple[str, str]]:
+def object_references(pod: Mapping[str, Any]) -> set[tuple[str, str]]:
     """(kind, name) of all API objects that the pod needs: ConfigMaps and Secrets for environment, volumes and image
     pulls, and its RuntimeClass.
     """

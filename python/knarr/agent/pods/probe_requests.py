@@ -23,10 +23,10 @@ REDIRECTS_MAX = 10
 _lookups = threads(8, "probe-dns")
 """A lookup keeps its thread after its probe has timed out, so slow names would fill asyncio's own pool."""
 
-PLAIN = "http: server gave HTTP response to HTTPS client"
+PLAIN_HTTP_ERROR = "http: server gave HTTP response to HTTPS client"
 
 
-class Outcome(NamedTuple):
+class ProbeResult(NamedTuple):
     ok: bool
     text: str = ""
     warning: bool = False
@@ -95,7 +95,7 @@ def request_headers(action: Mapping[str, Any], agent: str) -> list[tuple[str, st
 
 
 @cache
-def _connectors() -> Callable[[], Any]:
+def _connector_factory() -> Callable[[], Any]:
     """aiohttp is imported at the first HTTP probe."""
     import aiohttp
 
@@ -117,7 +117,7 @@ def _connectors() -> Callable[[], Any]:
     return partial(Connector, force_close=True, ssl=False, resolver=Resolver())
 
 
-async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: float, agent: str) -> Outcome:
+async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: float, agent: str) -> ProbeResult:
     """Status codes 200 to 399 are a success. Redirects are followed on the same host; a redirect to another host
     results in a warning."""
     import aiohttp
@@ -129,7 +129,7 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
     path = quote(action.get("path") or "/", safe=string.punctuation)
     text = f"{scheme}://{shown}:{port}{path if path.startswith('/') else '/' + path}"
     if not re.fullmatch(r"[\w.:-]+", host):
-        return Outcome(False, f"invalid host {host!r}")
+        return ProbeResult(False, f"invalid host {host!r}")
     headers = request_headers(action, agent)
 
     try:
@@ -137,7 +137,7 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
         async with (
             asyncio.timeout(seconds),
             aiohttp.ClientSession(
-                connector=_connectors()(),
+                connector=_connector_factory()(),
                 auto_decompress=False,
                 skip_auto_headers=("User-Agent", "Accept", "Accept-Encoding"),
             ) as session,
@@ -150,11 +150,11 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
                             url = target
                             continue
                         body = (await response.content.read(BODY_BYTES_MAX)).decode(errors="replace")
-                        return Outcome(True, f"Probe terminated redirects, Response body: {body}", True)
+                        return ProbeResult(True, f"Probe terminated redirects, Response body: {body}", True)
                     if 200 <= response.status < 400:
-                        return Outcome(True)
-                    return Outcome(False, f"HTTP probe failed with statuscode: {response.status}", answered=True)
-            return Outcome(False, f'Get "{text}": stopped after {REDIRECTS_MAX} redirects')
+                        return ProbeResult(True)
+                    return ProbeResult(False, f"HTTP probe failed with statuscode: {response.status}", answered=True)
+            return ProbeResult(False, f'Get "{text}": stopped after {REDIRECTS_MAX} redirects')
     except TimeoutError:
         reason = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
     except aiohttp.ClientConnectorError as error:
@@ -162,15 +162,15 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
         if isinstance(error.os_error, ConnectionRefusedError):
             reason = f"dial tcp {shown}:{port}: connect: connection refused"
         if "WRONG_VERSION_NUMBER" in str(error.os_error):
-            reason = PLAIN
+            reason = PLAIN_HTTP_ERROR
     except aiohttp.ServerDisconnectedError:
         reason = "EOF"
     except (aiohttp.ClientError, OSError, ValueError) as error:
         reason = str(error) or type(error).__name__
-    return Outcome(False, f'Get "{text}": {reason}')
+    return ProbeResult(False, f'Get "{text}": {reason}')
 
 
-async def tcp_connect(host: str, port: int, seconds: float) -> Outcome:
+async def tcp_connect(host: str, port: int, seconds: float) -> ProbeResult:
     shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
     try:
         async with asyncio.timeout(seconds):
@@ -180,20 +180,20 @@ async def tcp_connect(host: str, port: int, seconds: float) -> Outcome:
                     return await _connect(address, port)
             return await _connect(last, port)
     except TimeoutError:
-        return Outcome(False, f"dial tcp {shown}: i/o timeout")
+        return ProbeResult(False, f"dial tcp {shown}: i/o timeout")
     except ConnectionRefusedError:
-        return Outcome(False, f"dial tcp {shown}: connect: connection refused")
+        return ProbeResult(False, f"dial tcp {shown}: connect: connection refused")
     except OSError as error:
-        return Outcome(False, f"dial tcp {shown}: {error.strerror or error}")
+        return ProbeResult(False, f"dial tcp {shown}: {error.strerror or error}")
 
 
-async def _connect(address: str, port: int) -> Outcome:
+async def _connect(address: str, port: int) -> ProbeResult:
     _, writer = await asyncio.open_connection(address, port)
     writer.close()
-    return Outcome(True)
+    return ProbeResult(True)
 
 
-async def grpc_health(host: str, port: int, service: str, seconds: float) -> Outcome:
+async def grpc_health(host: str, port: int, service: str, seconds: float) -> ProbeResult:
     """grpc.health.v1.Health/Check: HealthCheckRequest{service = 1}, HealthCheckResponse{status = 1}, SERVING is 1."""
     import grpc
     import grpc.aio
@@ -209,19 +209,19 @@ async def grpc_health(host: str, port: int, service: str, seconds: float) -> Out
             async with asyncio.timeout_at(deadline):  # a refused connection is tried again until then
                 await channel.channel_ready()
         except TimeoutError:
-            return Outcome(
+            return ProbeResult(
                 False, f'timeout: failed to connect service "{shown}" within {seconds:g}s: context deadline exceeded'
             )
         try:
             answer = await check(request, timeout=deadline - asyncio.get_running_loop().time())
         except grpc.aio.AioRpcError as error:
             if error.code() is grpc.StatusCode.UNIMPLEMENTED:
-                return Outcome(
+                return ProbeResult(
                     False, f"error: this server does not implement the grpc health protocol: {error.details()}"
                 )
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:
-                return Outcome(False, f"timeout: health rpc did not complete within {seconds:g}s")
-            return Outcome(False, f"error: health rpc probe failed: {error.details()}")
+                return ProbeResult(False, f"timeout: health rpc did not complete within {seconds:g}s")
+            return ProbeResult(False, f"error: health rpc probe failed: {error.details()}")
     if answer[:2] == b"\x08\x01":
-        return Outcome(True, "service healthy")
-    return Outcome(False, 'service unhealthy (responded with "NOT_SERVING")')
+        return ProbeResult(True, "service healthy")
+    return ProbeResult(False, 'service unhealthy (responded with "NOT_SERVING")')

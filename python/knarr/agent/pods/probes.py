@@ -23,7 +23,7 @@ from ..pools import Pools
 from ..runtime import Runtime, RuntimeCallError
 from .env import ConfigError, expand_all
 from .observed import ProbeState
-from .probe_requests import Outcome, exec_output, grpc_health, http_get, resolve_port, target_host, tcp_connect
+from .probe_requests import ProbeResult, exec_output, grpc_health, http_get, resolve_port, target_host, tcp_connect
 
 log = logging.getLogger(__name__)
 
@@ -37,16 +37,16 @@ KINDS = ("startup", "readiness", "liveness")
 
 
 @dataclass(frozen=True)
-class Run:
+class Streak:
     """Consecutive equal results of a probe."""
 
     last: bool | None = None
     count: int = 0
 
 
-def advance(run: Run, success: bool, spec: Mapping[str, Any]) -> tuple[Run, bool | None]:
+def advance(run: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
     """Add a result. Returns the new streak, and its result if it has reached the threshold, else None."""
-    run = Run(success, run.count + 1 if run.last == success else 1)
+    run = Streak(success, run.count + 1 if run.last == success else 1)
     threshold = int(spec.get("successThreshold") or 1) if success else int(spec.get("failureThreshold") or 3)
     return run, success if run.count >= threshold else None
 
@@ -98,7 +98,7 @@ class ContainerProbes:
                 name = f"{kind}-probe/{container['name']}/{target.container_id[:12]}"
                 self._running[kind] = self._tasks.supervise(name, partial(self._loop, kind, spec), critical=False)
 
-    def only_readiness(self) -> None:
+    def stop_liveness_probes(self) -> None:
         """Stop the startup and liveness probes, because the container is terminating."""
         for kind in ("startup", "liveness"):
             if kind in self._running:
@@ -108,7 +108,7 @@ class ContainerProbes:
         await self._tasks.close()
 
     async def _loop(self, kind: str, spec: Mapping[str, Any]) -> None:
-        run = Run()
+        run = Streak()
         period = float(spec.get("periodSeconds") or 10)
         if kind != "startup":
             await self._started.wait()
@@ -118,10 +118,10 @@ class ContainerProbes:
         loop = asyncio.get_running_loop()
         due, retry = loop.time(), FIRST_RETRY_SECONDS
         while True:
-            outcome = await self._once(kind, spec)
+            outcome = await self._probe_with_retries(kind, spec)
             if outcome is not None:
                 run, certain = advance(run, outcome, spec)
-                if certain is not None and self._decide(kind, certain):
+                if certain is not None and self._apply_result(kind, certain):
                     return
             if kind == "readiness" and not outcome and not self.state.ready and retry < period:
                 due, retry = loop.time() + retry, retry * 2
@@ -131,7 +131,7 @@ class ContainerProbes:
                 retry = FIRST_RETRY_SECONDS
             await asyncio.sleep(max(0.0, due - loop.time()))
 
-    def _decide(self, kind: str, success: bool) -> bool:
+    def _apply_result(self, kind: str, success: bool) -> bool:
         """Apply a result that has reached its threshold. Returns True if the probe need not run again."""
         before = self.state
         if kind == "readiness":
@@ -145,7 +145,7 @@ class ContainerProbes:
             self._changed()
         return kind == "startup" or (kind == "liveness" and not success)
 
-    async def _in_turn(self, spec: Mapping[str, Any]) -> Outcome:
+    async def _run_within_share(self, spec: Mapping[str, Any]) -> ProbeResult:
         """Beyond its namespace's share a probe is late. It does not fail, because its timeout begins afterwards."""
         pools, is_exec = self._pools, "exec" in spec
         await pools.probe_rate.wait()
@@ -154,13 +154,13 @@ class ContainerProbes:
         async with (pools.exec_probes if is_exec else pools.network_probes).hold():
             return await run_probe(self._runtime, spec, self._target, pools.probe_rate.charge)
 
-    async def _once(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
+    async def _probe_with_retries(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
         """Returns None if the probe could not be run, which says nothing about the container."""
         title = kind.capitalize()
         error = ""
         for _ in range(RETRIES_ON_ERROR):
             try:
-                outcome = await self._in_turn(spec)
+                outcome = await self._run_within_share(spec)
             except (RuntimeCallError, ConfigError, ValueError) as failure:
                 error = str(failure)
                 continue
@@ -177,7 +177,7 @@ class ContainerProbes:
 
 async def run_probe(
     runtime: Runtime, spec: Mapping[str, Any], target: Target, charge: Callable[[int], None] = lambda _: None
-) -> Outcome:
+) -> ProbeResult:
     """Run a probe once. `charge` is called with extra costs, in probes. Raises RuntimeCallError, or ValueError if the
     port, address or command is unusable."""
     timeout = float(spec.get("timeoutSeconds") or 1)
@@ -192,24 +192,24 @@ async def run_probe(
             done = await runtime.exec_sync(target.container_id, command, int(timeout))
         except RuntimeCallError as error:
             if error.timed_out:
-                return Outcome(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
+                return ProbeResult(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
             raise
         charge((len(done.stdout) + len(done.stderr)) // EXEC_BYTES_PER_PROBE)
-        return Outcome(done.code == 0, exec_output(done))
+        return ProbeResult(done.code == 0, exec_output(done))
     if action := spec.get("httpGet"):
         host, port = target_host(action, target.ip), resolve_port(action["port"], container)
         reached = await runtime.probe_tcp(host, port, timeout)
         if reached is not None:
-            return Outcome(reached, "")
+            return ProbeResult(reached, "")
         return await http_get(action, host, port, timeout, "kube-probe/1.34")
     if action := spec.get("tcpSocket"):
         port = resolve_port(action["port"], container)
         host = target_host(action, target.ip)
         reached = await runtime.probe_tcp(host, port, timeout)
-        return Outcome(reached, "") if reached is not None else await tcp_connect(host, port, timeout)
+        return ProbeResult(reached, "") if reached is not None else await tcp_connect(host, port, timeout)
     if action := spec.get("grpc"):
         reached = await runtime.probe_tcp(target.ip, action["port"], timeout)
         if reached is not None:
-            return Outcome(reached, "")
+            return ProbeResult(reached, "")
         return await grpc_health(target_host({}, target.ip), action["port"], action.get("service") or "", timeout)
     raise ValueError(f"missing probe handler for {container['name']}")

@@ -32,6 +32,7 @@ from knarr.client.resources import (
 )
 from knarr.kits.crypto.pem import key_id_of_token
 from knarr.kits.tasks import TaskSet
+from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import Placement
 
 from ..pools import Pools
@@ -74,13 +75,15 @@ def _weight(key: Key) -> int:
     return 1 + len(_selector(key)) // 256
 
 
-def _memory(value: object) -> int:
-    inner = sum(sys.getsizeof(key) + _memory(item) for key, item in value.items()) if isinstance(value, dict) else 0
+def _memory_bytes(value: object) -> int:
+    inner = (
+        sum(sys.getsizeof(key) + _memory_bytes(item) for key, item in value.items()) if isinstance(value, dict) else 0
+    )
     return sys.getsizeof(value) + inner
 
 
 @dataclass
-class _Watched:
+class _WatchedObject:
     task: asyncio.Task[Any]
     synced: asyncio.Event
     users: set[str] = field(default_factory=set)
@@ -93,7 +96,7 @@ class _Watched:
 
 
 @dataclass
-class _User:
+class _PodReferences:
     keys: set[Key] = field(default_factory=set)
     held_bytes: int = 0
 
@@ -104,19 +107,19 @@ class Objects:
     def __init__(self, client: Client, changed: Callable[[str], None], pools: Pools) -> None:
         self._client, self._changed = client, changed
         self._watches, self._bytes = pools.watches, pools.object_bytes
-        self._watched: dict[Key, _Watched] = {}
-        self._users: dict[str, _User] = {}
+        self._watched: dict[Key, _WatchedObject] = {}
+        self._users: dict[str, _PodReferences] = {}
         self._tasks = TaskSet("objects")
 
     def use(self, uid: str, namespace: str, wanted: set[tuple[str, str]]) -> None:
         """Add objects (kind, name) that the pod uses; its spec cannot lose any. If the namespace has no room for all
         of the new watches, none begins. Each call tries again for what had no room."""
-        user = self._users.setdefault(uid, _User())
+        user = self._users.setdefault(uid, _PodReferences())
         keys = {_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
         fits = self._watches.fits(namespace, sum(_weight(key) for key in keys if key not in self._watched))
         for key in keys:
             if (fits or _is_root_ca(key)) and key not in self._watched:
-                self._watched[key] = _Watched(*self._watch(key))
+                self._watched[key] = _WatchedObject(*self._watch(key))
                 self._watches.set(key[1], key, _weight(key))
             if (watched := self._watched.get(key)) is not None:
                 watched.users.add(uid)
@@ -124,13 +127,13 @@ class Objects:
                 user.held_bytes += watched.held_bytes
         for key in user.keys:
             watched = self._watched[key]
-            if watched.size > watched.held_bytes and watched.synced.is_set() and not self._lack_of_room(key):
+            if watched.size > watched.held_bytes and watched.synced.is_set() and not self._limit_error(key):
                 watched.task.cancel()
                 watched.size = 0
                 watched.task, watched.synced = self._watch(key)
 
     def forget(self, uid: str) -> None:
-        for key in self._users.pop(uid, _User()).keys:
+        for key in self._users.pop(uid, _PodReferences()).keys:
             watched = self._watched[key]
             watched.users.remove(uid)
             if not watched.users:
@@ -141,7 +144,7 @@ class Objects:
 
     async def synced(self, uid: str) -> None:
         """Wait until every object that the pod uses has been read once. Raises TimeoutError."""
-        events = {key: self._watched[key].synced for key in self._users.get(uid, _User()).keys}
+        events = {key: self._watched[key].synced for key in self._users.get(uid, _PodReferences()).keys}
         for (kind, _, name), event in events.items():
             if event.is_set():
                 continue
@@ -159,7 +162,7 @@ class Objects:
         if watched is None or uid not in watched.users:
             why = f"the namespace has used up its share of this node's watches (at most {self._watches.share})"
         elif watched.size > watched.held_bytes or not watched.synced.is_set():
-            why = self._lack_of_room(key) or "it has not been read yet"
+            why = self._limit_error(key) or "it has not been read yet"
         else:
             return watched.content
         raise ConfigError(f'cannot use {kind} "{name}": {why}')
@@ -179,8 +182,8 @@ class Objects:
         self._hold(key, None)
         if item is not None:  # managed fields and the last applied configuration are larger than the data
             item["metadata"] = {"namespace": key[1], "name": key[2]}
-        watched.size = 0 if item is None else _memory(item)
-        if not self._lack_of_room(key):
+        watched.size = 0 if item is None else _memory_bytes(item)
+        if not self._limit_error(key):
             self._hold(key, item)
 
     def _hold(self, key: Key, content: Object | None) -> None:
@@ -190,7 +193,7 @@ class Objects:
         for uid in watched.users:
             self._users[uid].held_bytes += watched.held_bytes - before
 
-    def _lack_of_room(self, key: Key) -> str:
+    def _limit_error(self, key: Key) -> str:
         """Why an object that is not in memory cannot be kept there, or ""."""
         if _is_root_ca(key):
             return ""
@@ -206,7 +209,7 @@ class Objects:
         await self._client.close()
 
 
-class _OfKind(Mapping[str, Mapping[str, Any] | None]):
+class _ObjectsOfKind(Mapping[str, Mapping[str, Any] | None]):
     """A pod's objects of one kind, by name. Each is looked up when it is needed, which may raise ConfigError."""
 
     def __init__(self, objects: Objects, pod: Mapping[str, Any], wanted: set[tuple[str, str]], kind: str) -> None:
@@ -225,7 +228,7 @@ class _OfKind(Mapping[str, Mapping[str, Any] | None]):
         return sum(1 for _ in self)
 
 
-class _Held(NamedTuple):
+class _CachedToken(NamedTuple):
     token: Token
     expires: float
 
@@ -246,7 +249,7 @@ class Tokens:
         self, client: Client, clock: Callable[[], float] = time.time, chance: Callable[[], float] = random.random
     ) -> None:
         self._client, self._clock, self._chance = client, clock, chance
-        self._held: dict[tuple[str, str, int], _Held] = {}
+        self._held: dict[tuple[str, str, int], _CachedToken] = {}
 
     def forget(self, uid: str) -> None:
         self._held = {key: token for key, token in self._held.items() if key[0] != uid}
@@ -254,7 +257,7 @@ class Tokens:
     def expire_unless(self, key_id: str) -> set[str]:
         """Make the tokens that another key has signed due for renewal. Returns the uids of their pods."""
         stale = {key: held for key, held in self._held.items() if key_id_of_token(held.token.value) != key_id}
-        self._held |= {key: _Held(Token(held.token.value, 0.0), held.expires) for key, held in stale.items()}
+        self._held |= {key: _CachedToken(Token(held.token.value, 0.0), held.expires) for key, held in stale.items()}
         return {key[0] for key in stale}
 
     def has_other_key(self, uid: str, audience: str, seconds: int, key_id: str) -> bool:
@@ -295,13 +298,11 @@ class Tokens:
             # The old token is still valid for up to a fifth of its lifetime.
             log.warning("could not renew a token", extra={"pod": metadata["name"], "error": why})
             return Token(held.token.value, min(now + self.RETRY_SECONDS, held.expires))
-        from knarr.kits.text.timestamps import seconds_or_zero as wall
-
-        expires = wall(answer["status"]["expirationTimestamp"])
+        expires = seconds_or_zero(answer["status"]["expirationTimestamp"])
         life = max(expires - now, 1.0)
         spread = self._chance() * min(self.SPREAD_SECONDS_MAX, life * self.SPREAD_OF_LIFE_MAX)
         token = Token(answer["status"]["token"], now + min(life * self.LIFE, self.AGE_MAX_SECONDS) - spread)
-        self._held[key] = _Held(token, expires)
+        self._held[key] = _CachedToken(token, expires)
         return token
 
 
@@ -356,8 +357,8 @@ def sources(
 ) -> Sources:
     """The current values for one pod's environment and volumes."""
     return Sources(
-        config_maps=_OfKind(objects, pod, wanted, "ConfigMap"),
-        secrets=_OfKind(objects, pod, wanted, "Secret"),
+        config_maps=_ObjectsOfKind(objects, pod, wanted, "ConfigMap"),
+        secrets=_ObjectsOfKind(objects, pod, wanted, "Secret"),
         services=services,
         allocatable=allocatable,
         pod_ips=pod_ips,

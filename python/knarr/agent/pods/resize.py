@@ -28,14 +28,14 @@ PENDING, IN_PROGRESS = "PodResizePending", "PodResizeInProgress"
 DEFERRED, INFEASIBLE, ERROR = "Deferred", "Infeasible", "Error"
 
 
-class Hindrance(NamedTuple):
+class ResizeCondition(NamedTuple):
     """Why a resize is not finished: reason and message of the condition."""
 
     reason: str
     message: str
 
 
-def resizable(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+def resizable_containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
     """Containers and sidecars."""
     yield from (c for c in pod["spec"].get("initContainers") or () if is_sidecar(c))
     yield from pod["spec"]["containers"]
@@ -47,23 +47,23 @@ def amounts(resources: Resources | None, name: str) -> tuple[Fraction, Fraction]
     return amount(resources.get("requests"), name), amount(resources.get("limits"), name)
 
 
-def alike(one: Resources | None, other: Resources | None) -> bool:
+def same_resources(one: Resources | None, other: Resources | None) -> bool:
     return one == other or all(amounts(one, name) == amounts(other, name) for name in NAMES)
 
 
-def allocated(pod: Mapping[str, Any]) -> dict[str, Resources]:
+def allocated_resources(pod: Mapping[str, Any]) -> dict[str, Resources]:
     """Allocated resources by container, from the status of a pod that was running before the agent started."""
     found: dict[str, Resources] = {}
     status = pod.get("status") or {}
     entries = {e["name"]: e for f in ("containerStatuses", "initContainerStatuses") for e in status.get(f) or ()}
-    for container in resizable(pod):
+    for container in resizable_containers(pod):
         entry = entries.get(container["name"]) or {}
-        told, spec = entry.get("resources") or {}, container.get("resources") or {}
-        if "running" not in (entry.get("state") or {}) or not told:
+        reported, spec = entry.get("resources") or {}, container.get("resources") or {}
+        if "running" not in (entry.get("state") or {}) or not reported:
             continue
-        requests = {**(told.get("requests") or {}), **(entry.get("allocatedResources") or {})}
+        requests = {**(reported.get("requests") or {}), **(entry.get("allocatedResources") or {})}
         given = dict(spec)
-        for part, have in (("requests", requests), ("limits", told.get("limits") or {})):
+        for part, have in (("requests", requests), ("limits", reported.get("limits") or {})):
             if part in spec:
                 given[part] = {**spec[part], **{name: have[name] for name in NAMES if name in have}}
         found[container["name"]] = given
@@ -72,21 +72,23 @@ def allocated(pod: Mapping[str, Any]) -> dict[str, Resources]:
 
 def as_allocated(pod: dict[str, Any], given: Mapping[str, Resources]) -> dict[str, Any]:
     """The pod with its allocated resources in the spec. Returns `pod` itself if nothing differs."""
-    if all(alike(c.get("resources"), given.get(c["name"], c.get("resources"))) for c in resizable(pod)):
+    if all(
+        same_resources(c.get("resources"), given.get(c["name"], c.get("resources"))) for c in resizable_containers(pod)
+    ):
         return pod
     spec = dict(pod["spec"])
     for field in ("containers", "initContainers"):
         if field in spec:
             spec[field] = [
                 {**c, "resources": given[c["name"]]}
-                if c["name"] in given and not alike(c.get("resources"), given[c["name"]])
+                if c["name"] in given and not same_resources(c.get("resources"), given[c["name"]])
                 else c
                 for c in spec[field]
             ]
     return {**pod, "spec": spec}
 
 
-def hindrance(pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[Demands]) -> Hindrance | None:
+def check_resize(pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[Demands]) -> ResizeCondition | None:
     """Why the node cannot provide what the spec asks for, or None. others: demands of the other pods."""
     own = demands(pod)
     allocatable = (node.get("status") or {}).get("allocatable") or {}
@@ -97,12 +99,12 @@ def hindrance(pod: Mapping[str, Any], node: Mapping[str, Any], others: Iterable[
     elif own.requests[0] > cpu:
         lacking = f"cpu, requested: {own.requests[0]}, capacity: {cpu}"
     if lacking:
-        return Hindrance(INFEASIBLE, f"Node didn't have enough capacity: {lacking}")
+        return ResizeCondition(INFEASIBLE, f"Node didn't have enough capacity: {lacking}")
     refused = admit(pod, node, others, FIT_HANDLERS)
-    return None if refused is None else Hindrance(DEFERRED, refused.message)
+    return None if refused is None else ResizeCondition(DEFERRED, refused.message)
 
 
-def restarts(container: Mapping[str, Any], applied: Resources | None) -> bool:
+def needs_restart(container: Mapping[str, Any], applied: Resources | None) -> bool:
     """Whether the resizePolicy requires a restart for this change."""
     policy = {p["resourceName"]: p.get("restartPolicy") for p in container.get("resizePolicy") or ()}
     wanted = container.get("resources")
@@ -112,25 +114,25 @@ def restarts(container: Mapping[str, Any], applied: Resources | None) -> bool:
 def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None) -> int:
     """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
     (_, new), (_, old) = amounts(container.get("resources"), "memory"), amounts(applied, "memory")
-    return whole(new) if (new < old or not old) and not restarts(container, applied) else 0
+    return whole(new) if (new < old or not old) and not needs_restart(container, applied) else 0
 
 
-def widest(one: Limits, other: Limits) -> Limits:
+def max_limits(one: Limits, other: Limits) -> Limits:
     """Limits that allow both. The pod's cgroup has them during a resize, because it must never be below its
     containers."""
 
-    def most(a: int, b: int) -> int:
+    def larger(a: int, b: int) -> int:
         return max(a, b) if a and b else 0
 
     return Limits(
         cpu_shares=max(one.cpu_shares, other.cpu_shares),
-        cpu_quota=most(one.cpu_quota, other.cpu_quota),
+        cpu_quota=larger(one.cpu_quota, other.cpu_quota),
         cpu_period=one.cpu_period or other.cpu_period,
-        memory=most(one.memory, other.memory),
+        memory=larger(one.memory, other.memory),
     )
 
 
-def conditions(pending: Hindrance | None, progress: Hindrance | None) -> list[dict[str, str]]:
+def conditions(pending: ResizeCondition | None, progress: ResizeCondition | None) -> list[dict[str, str]]:
     """The conditions of a pod that is being resized, without times. progress: has no reason unless there was an
     error."""
     made = []
@@ -141,10 +143,10 @@ def conditions(pending: Hindrance | None, progress: Hindrance | None) -> list[di
     return made
 
 
-def completed(pod: Mapping[str, Any]) -> str:
+def completion_message(pod: Mapping[str, Any]) -> str:
     """The message of the event ResizeCompleted."""
-    told = {
+    reported = {
         field: [{"name": c["name"], "resources": c.get("resources") or {}} for c in pod["spec"].get(field) or ()]
         for field in ("initContainers", "containers")
     }
-    return f"Pod resize completed: {json.dumps({k: v for k, v in told.items() if v}, separators=(',', ':'))}"
+    return f"Pod resize completed: {json.dumps({k: v for k, v in reported.items() if v}, separators=(',', ':'))}"

@@ -10,7 +10,7 @@ from typing import Any
 from ..runtime import Container, ContainerState, RuntimeCallError
 from . import resize
 from .podspec import cgroup
-from .resize import Hindrance, Resources
+from .resize import ResizeCondition, Resources
 from .resources import container_limits, pod_limits
 from .shared import Shared
 
@@ -24,58 +24,60 @@ class Resizer:
     uid: str
     wanted: dict[str, Any]
     restart: Callable[[Container, str], None]  # It takes the message for the Event.
-    tell: Callable[[str, str], None]
-    given: dict[str, Resources] = field(default_factory=dict)  # the allocated resources, by container name
+    record_event: Callable[[str, str], None]
+    allocated: dict[str, Resources] = field(default_factory=dict)  # the allocated resources, by container name
     applied: dict[str, Resources] = field(default_factory=dict)  # the resources in effect, by container id
-    pending: Hindrance | None = None
-    progress: Hindrance | None = None
+    pending: ResizeCondition | None = None
+    progress: ResizeCondition | None = None
     due: float = 0.0
 
     def __post_init__(self) -> None:
-        self.given = {c["name"]: c.get("resources") or {} for c in resize.resizable(self.wanted)}
-        self.given |= resize.allocated(self.wanted)
+        self.allocated = {c["name"]: c.get("resources") or {} for c in resize.resizable_containers(self.wanted)}
+        self.allocated |= resize.allocated_resources(self.wanted)
         status = self.wanted.get("status") or {}
         for name in ("containerStatuses", "initContainerStatuses"):
             for entry in status.get(name) or ():
                 if entry.get("containerID") and entry.get("resources"):
                     self.applied[entry["containerID"].partition("://")[2]] = entry["resources"]
 
-    def view(self, pod: dict[str, Any]) -> dict[str, Any]:
+    def update_pod(self, pod: dict[str, Any]) -> dict[str, Any]:
         """A new revision of the pod, with the allocated resources."""
         self.wanted = pod
-        return resize.as_allocated(pod, self.given)
+        return resize.as_allocated(pod, self.allocated)
 
-    def ask(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
+    def allocate(self, pod: dict[str, Any], now: float) -> dict[str, Any]:
         """Allocate the requested resources and return the pod with them. If the node has no room, return `pod`."""
-        if resize.as_allocated(self.wanted, self.given) is self.wanted:
+        if resize.as_allocated(self.wanted, self.allocated) is self.wanted:
             self.pending = None
             return pod
         if self.pending is not None and now < self.due:
             return pod
-        self.pending = self.shared.hindrance(self.uid, self.wanted)
+        self.pending = self.shared.check_resize(self.uid, self.wanted)
         if self.pending is not None:
             self.due = now + RETRY_SECONDS
             return pod
-        self.given = {c["name"]: c.get("resources") or {} for c in resize.resizable(self.wanted)}
-        self.progress = Hindrance("", "")
+        self.allocated = {c["name"]: c.get("resources") or {} for c in resize.resizable_containers(self.wanted)}
+        self.progress = ResizeCondition("", "")
         self.due = 0.0
         return {**self.wanted, "status": pod.get("status") or {}}
 
     def started(self, container_id: str, resources: Resources | None) -> None:
         self.applied[container_id] = resources or {}
 
-    def behind(self, pod: Mapping[str, Any], containers: Mapping[str, Container]) -> list[tuple[Any, Container]]:
+    def outdated_containers(
+        self, pod: Mapping[str, Any], containers: Mapping[str, Container]
+    ) -> list[tuple[Any, Container]]:
         """Running containers whose resources differ from the allocated ones, with their specs."""
         if len(self.applied) > len(containers):
             self.applied = {key: value for key, value in self.applied.items() if key in containers}
         running = {c.name: c for c in containers.values() if c.state is ContainerState.RUNNING}
         found = []
-        for spec in resize.resizable(pod):
+        for spec in resize.resizable_containers(pod):
             container = running.get(spec["name"])
             if container is None:
                 continue
             has = self.applied.setdefault(container.id, spec.get("resources") or {})
-            if not resize.alike(has, spec.get("resources")):
+            if not resize.same_resources(has, spec.get("resources")):
                 found.append((spec, container))
         return found
 
@@ -87,35 +89,35 @@ class Resizer:
         if self.shared.pid_shares is not None:
             await self.shared.pid_shares.configure_pod(cgroup(pod, self.shared.facts()), pod_limits(pod))
         self.progress = None
-        self.tell("ResizeCompleted", resize.completed(pod))
+        self.record_event("ResizeCompleted", resize.completion_message(pod))
 
-    async def apply(self, pod: Mapping[str, Any], behind: list[tuple[Any, Container]]) -> None:
+    async def apply(self, pod: Mapping[str, Any], outdated: list[tuple[Any, Container]]) -> None:
         """Apply the allocated resources to running containers."""
         shared, facts = self.shared, self.shared.facts()
-        before = {spec["name"]: self.applied[container.id] for spec, container in behind}
+        before = {spec["name"]: self.applied[container.id] for spec, container in outdated}
         try:
-            await self._check_memory(behind)
+            await self._check_memory(outdated)
             if shared.pid_shares is not None:
-                room = resize.widest(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
+                room = resize.max_limits(pod_limits(resize.as_allocated(dict(pod), before)), pod_limits(pod))
                 await shared.pid_shares.configure_pod(cgroup(pod, facts), room)
-            for spec, container in behind:
-                if resize.restarts(spec, self.applied[container.id]):
+            for spec, container in outdated:
+                if resize.needs_restart(spec, self.applied[container.id]):
                     self.restart(container, f"Container {spec['name']} resize requires restart")
                     continue
                 limits = container_limits(pod, spec, facts.memory_capacity, facts.unified)
                 await shared.runtime.update_container(container.id, limits)
                 self.applied[container.id] = spec.get("resources") or {}
         except (RuntimeCallError, OSError) as error:
-            self.progress = Hindrance(resize.ERROR, str(error))
+            self.progress = ResizeCondition(resize.ERROR, str(error))
             self.due = shared.clock() + RETRY_SECONDS
 
-    async def _check_memory(self, behind: list[tuple[Any, Container]]) -> None:
+    async def _check_memory(self, outdated: list[tuple[Any, Container]]) -> None:
         """A limit below a container's usage would get it killed, so the resize waits. Raises RuntimeCallError."""
-        limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in behind}
+        limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in outdated}
         if not any(limits.values()):
             return
         used = {stats.id: stats.working_set for stats in await self.shared.runtime.stats()}
-        for _, container in behind:
+        for _, container in outdated:
             if 0 < limits[container.id] <= used.get(container.id, 0):
                 raise RuntimeCallError(
                     f'cannot decrease memory limits: attempting to set container "{container.name}" memory limit '

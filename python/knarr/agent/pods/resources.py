@@ -22,7 +22,7 @@ LIMIT_MAX = 2**63 - 1
 """The API accepts larger quantities than a runtime's fields can hold."""
 GUARANTEED_OOM_SCORE = -997
 BESTEFFORT_OOM_SCORE = 1000
-SYSTEM_CRITICAL_PRIORITY = 2_000_000_000
+CRITICAL_PRIORITY = 2_000_000_000
 NODE_CRITICAL = "system-node-critical"
 RESOURCES = ("cpu", "memory", "ephemeral-storage")
 HUGE_PAGE_SIZES_MAX = 8
@@ -126,7 +126,7 @@ def _limits(request_millicores: int, limit_millicores: int, memory: int) -> Limi
 
 def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capacity: int) -> int:
     spec = pod["spec"]
-    if (spec.get("priority") or 0) >= SYSTEM_CRITICAL_PRIORITY and spec.get("priorityClassName") == NODE_CRITICAL:
+    if (spec.get("priority") or 0) >= CRITICAL_PRIORITY and spec.get("priorityClassName") == NODE_CRITICAL:
         return GUARANTEED_OOM_SCORE
     qos = qos_class(pod)
     if qos == "Guaranteed":

@@ -21,7 +21,7 @@ from ..volumes.csi.manager import CsiManager
 from .pleg import Pleg
 from .podspec import NodeFacts
 from .referenced_objects import Objects, Tokens
-from .resize import Hindrance
+from .resize import ResizeCondition
 from .status import Host
 
 
@@ -40,7 +40,7 @@ class Shared:
     services: Callable[[], tuple[Mapping[str, Any], ...]]
     allocatable: Callable[[], Mapping[str, str]]
     pleg: Pleg
-    hindrance: Callable[[str, Mapping[str, Any]], Hindrance | None]
+    check_resize: Callable[[str, Mapping[str, Any]], ResizeCondition | None]
     local_volumes: LocalVolumes
     logs: LogCollector
     pools: Pools

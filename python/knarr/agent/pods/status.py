@@ -13,14 +13,14 @@ from typing import Any
 
 from ..runtime import Container, ContainerState
 from .isolation import RECURSIVE_MOUNTS
-from .observed import Observed, deleting, timestamp
+from .observed import ObservedState, is_deleting, timestamp
 from .podspec import RESTART_COUNT, every_container
 from .resources import is_sidecar, qos_class
 
 CREATING, INITIALIZING = "ContainerCreating", "PodInitializing"
 STATUS_UNKNOWN = "ContainerStatusUnknown"
 OOM_KILLED = "OOMKilled"
-ENDED = ("Succeeded", "Failed")
+FINAL_PHASES = ("Succeeded", "Failed")
 EPOCH = "1970-01-01T00:00:00Z"
 MESSAGES_BYTES_MAX = 12 << 10
 """The termination messages of a pod; each container has an equal share."""
@@ -36,7 +36,7 @@ class Host:
 
 def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest: Container | None) -> bool:
     """Whether a stopped container should be started (again)."""
-    if deleting(pod):
+    if is_deleting(pod):
         return False
     if newest is None or newest.state in (ContainerState.CREATED, ContainerState.UNKNOWN):
         return True
@@ -48,7 +48,7 @@ def should_restart(pod: Mapping[str, Any], container: Mapping[str, Any], newest:
     return policy == "Always" or (policy == "OnFailure" and newest.exit_code != 0)
 
 
-def has_init_failed(pod: Mapping[str, Any], name: str, observed: Observed) -> bool:
+def has_init_failed(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
     """Whether an exited init container has failed. An OOM kill is a failure even with exit code 0, unless the runtime
     reported it only after the next container had started."""
     newest = observed.newest(name)
@@ -102,7 +102,7 @@ def _state(pod: Mapping[str, Any], container: Container, prefix: str) -> dict[st
 def container_status(
     pod: Mapping[str, Any],
     container: Mapping[str, Any],
-    observed: Observed,
+    observed: ObservedState,
     old: Mapping[str, Any] | None,
     host: Host,
     init: bool,
@@ -133,7 +133,7 @@ def container_status(
             if (old.get("state") or {}).get("running"):
                 lost = "The container could not be located when the pod was deleted.  The container used to be Running"
                 status["lastState"] = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": lost}}
-                status["restartCount"] += 0 if deleting(pod) else 1
+                status["restartCount"] += 0 if is_deleting(pod) else 1
     if newest is not None:
         status["image"] = newest.image or status["image"]
         status["imageID"] = newest.image_ref
@@ -154,10 +154,10 @@ def container_status(
             uid, gid, groups = newest.user
             status["user"] = {"linux": {"uid": uid, "gid": gid, "supplementalGroups": list(groups)}}
     failure = observed.failures.get(name)
-    ended = (pod.get("status") or {}).get("phase") in ENDED
+    ended = (pod.get("status") or {}).get("phase") in FINAL_PHASES
     restarts = should_restart(pod, container, newest)
     has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
-    restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not deleting(pod))
+    restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not is_deleting(pod))
     # It restarts despite its policy. The API server would not let it leave the state `terminated`.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_hooked or _is_restarting(pod, name, observed))
@@ -168,7 +168,7 @@ def container_status(
         waiting = {"reason": failure.reason, "message": failure.message} if failure else {"reason": CREATING}
         status["state"] = {"waiting": waiting}
     if not has_failed:
-        _readiness(container, status, newest, observed, init)
+        _set_readiness(container, status, newest, observed, init)
     if mounts := container.get("volumeMounts"):
         recursive = set(json.loads(newest.annotations.get(RECURSIVE_MOUNTS, "[]")) if newest is not None else ())
         status["volumeMounts"] = [_mount_status(m, m["mountPath"] in recursive) for m in mounts]
@@ -181,9 +181,9 @@ def container_status(
     return status
 
 
-def _is_restarting(pod: Mapping[str, Any], name: str, observed: Observed) -> bool:
+def _is_restarting(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
     """Whether it was killed for a restart that can still happen."""
-    return name in observed.restarting and not (deleting(pod) or observed.rejection is not None or observed.cleaned)
+    return name in observed.restarting and not (is_deleting(pod) or observed.rejection is not None or observed.cleaned)
 
 
 def _mount_status(mount: Mapping[str, Any], recursive: bool) -> dict[str, Any]:
@@ -193,8 +193,8 @@ def _mount_status(mount: Mapping[str, Any], recursive: bool) -> dict[str, Any]:
     return status
 
 
-def _readiness(
-    container: Mapping[str, Any], status: dict[str, Any], newest: Container | None, observed: Observed, init: bool
+def _set_readiness(
+    container: Mapping[str, Any], status: dict[str, Any], newest: Container | None, observed: ObservedState, init: bool
 ) -> None:
     running = newest is not None and "running" in status["state"]
     if running and newest is not None:
@@ -272,7 +272,7 @@ def _condition(kind: str, ok: bool, reason: str = "", message: str = "") -> dict
     return made
 
 
-def _names(names: Sequence[str]) -> str:
+def _format_names(names: Sequence[str]) -> str:
     return "[" + " ".join(names) + "]"
 
 
@@ -295,7 +295,7 @@ def conditions(
     if which == "Succeeded":
         made.append(_condition("Initialized", True, "PodCompleted"))
     elif not_done and not any(map(_has_begun, main)):
-        text = f"containers with incomplete status: {_names(not_done)}"
+        text = f"containers with incomplete status: {_format_names(not_done)}"
         made.append(_condition("Initialized", False, "ContainersNotInitialized", text))
     else:
         made.append(_condition("Initialized", True))
@@ -306,7 +306,7 @@ def conditions(
     elif which == "Failed":
         reason, message = "PodFailed", ""
     elif unready:
-        reason, message = "ContainersNotReady", f"containers with unready status: {_names(unready)}"
+        reason, message = "ContainersNotReady", f"containers with unready status: {_format_names(unready)}"
     else:
         reason, message = "", ""
     containers_ready = _condition("ContainersReady", not reason, reason, message)
@@ -325,15 +325,22 @@ def conditions(
     return [*made, ready, containers_ready, _condition("PodScheduled", True)]
 
 
-BY_NODE = "TerminationByKubelet"
+TERMINATED_BY_NODE = "TerminationByKubelet"
 """The reason with which the node sets the condition DisruptionTarget."""
-RESIZE = ("PodResizePending", "PodResizeInProgress")
-OWNED = ("PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled", *RESIZE)
+RESIZE_CONDITIONS = ("PodResizePending", "PodResizeInProgress")
+OWNED_CONDITIONS = (
+    "PodReadyToStartContainers",
+    "Initialized",
+    "Ready",
+    "ContainersReady",
+    "PodScheduled",
+    *RESIZE_CONDITIONS,
+)
 
 
 def is_own(condition: Mapping[str, Any]) -> bool:
     """Whether the node owns this condition."""
-    return condition["type"] in OWNED or condition.get("reason") == BY_NODE
+    return condition["type"] in OWNED_CONDITIONS or condition.get("reason") == TERMINATED_BY_NODE
 
 
 def merge_conditions(
@@ -349,12 +356,12 @@ def merge_conditions(
             entry = dict(previous)  # Keep the text that the scheduler or the binding set.
         else:
             since = previous["lastTransitionTime"] if same else now
-            probed = since if condition["type"] in RESIZE else None
+            probed = since if condition["type"] in RESIZE_CONDITIONS else None
             entry = {**condition, "lastProbeTime": probed, "lastTransitionTime": since}
         if generation is not None:
             entry["observedGeneration"] = generation
         merged.append(entry)
-    ours = {*RESIZE, *(c["type"] for c in new)}
+    ours = {*RESIZE_CONDITIONS, *(c["type"] for c in new)}
     return merged + [dict(c) for c in old if c["type"] not in ours]
 
 
@@ -378,7 +385,7 @@ def _terminate_waiting(pod: Mapping[str, Any], init: Sequence[dict[str, Any]], m
             status["state"] = {"terminated": {"exitCode": 137, "reason": STATUS_UNKNOWN, "message": text}}
 
 
-def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: float) -> dict[str, Any]:
+def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now: float) -> dict[str, Any]:
     """The complete status. pod["status"] is the last reported (or read) status, and is not changed."""
     spec, old = pod["spec"], pod.get("status") or {}
     stamp = timestamp(int(now) * 1_000_000_000) or ""
@@ -395,12 +402,12 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
         del entry["started"]
     # A request to end the pod comes too late if it has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
-    terminal = (deleting(pod) or rejection is not None) and not observed.any_running()
+    terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()
     which = phase(pod, init, main, terminal)
-    if which in ENDED and any(_is_restarting(pod, entry["name"], observed) for entry in main):
+    if which in FINAL_PHASES and any(_is_restarting(pod, entry["name"], observed) for entry in main):
         # It was stopped for a restart, so its exit code does not end the pod.
         which = "Running"
-    if old.get("phase") in ENDED:
+    if old.get("phase") in FINAL_PHASES:
         # A pod that has ended keeps its phase, even if its records are gone.
         which = old["phase"]
     if (
@@ -411,7 +418,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
         which = "Failed"
     if rejection is not None:
         which = "Failed"
-    if which in ENDED and old.get("phase") not in ENDED and observed.any_running():
+    if which in FINAL_PHASES and old.get("phase") not in FINAL_PHASES and observed.any_running():
         # Keep the phase until the last container has exited, because a final phase frees the pod's resources.
         which, rejection = old.get("phase") or "Pending", None
     status: dict[str, Any] = {
@@ -419,7 +426,7 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     }
     status["phase"] = which
     for key in ("reason", "message"):
-        value = getattr(rejection, key, None) or (old.get(key) if which in ENDED else None)
+        value = getattr(rejection, key, None) or (old.get(key) if which in FINAL_PHASES else None)
         if value:
             status[key] = value
     generation = pod["metadata"].get("generation")
@@ -427,11 +434,11 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
         status["observedGeneration"] = generation
     sandbox = observed.sandboxes[0] if observed.sandboxes else None
     sandbox_ready = sandbox is not None and sandbox.ready and bool(sandbox.ips or spec.get("hostNetwork"))
-    if which in ENDED and not observed.any_running():
+    if which in FINAL_PHASES and not observed.any_running():
         sandbox_ready = False
     fresh = [*conditions(pod, which, init, main, sandbox_ready), *(dict(c) for c in observed.resize)]
     if observed.rejection is not None and observed.rejection.disruption:
-        fresh.append(_condition("DisruptionTarget", True, BY_NODE, observed.rejection.message))
+        fresh.append(_condition("DisruptionTarget", True, TERMINATED_BY_NODE, observed.rejection.message))
     status["conditions"] = merge_conditions(old.get("conditions") or (), fresh, stamp, generation)
     status["hostIP"] = host.ips[0]
     status["hostIPs"] = [{"ip": ip} for ip in host.ips]
@@ -444,9 +451,9 @@ def pod_status(pod: Mapping[str, Any], observed: Observed, host: Host, now: floa
     if which == "Failed" and not observed.containers and not observed.sandboxes and not old.get("containerStatuses"):
         # It was rejected, perhaps by an earlier run of the agent. A waiting container would hide the reason.
         status["qosClass"] = qos_class(pod)
-        status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED]
+        status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED_CONDITIONS]
         return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}
-    if which in ENDED and not observed.any_running():
+    if which in FINAL_PHASES and not observed.any_running():
         _terminate_waiting(pod, init, main)
     if init:
         status["initContainerStatuses"] = init

@@ -14,15 +14,15 @@ from knarr.client.protocol import Client, Preconditions
 from knarr.client.resources import PODS
 from knarr.kits.tasks import Backoff, Latch
 
-from .status import OWNED, is_own
+from .status import OWNED_CONDITIONS, is_own
 
 log = logging.getLogger(__name__)
 
 INTERVAL_SECONDS = 0.1
 """Minimum time between two writes of a pod's status."""
-STEP_SECONDS = 0.5
+PROGRESS_DELAY_SECONDS = 0.5
 """How long a status that only describes progress waits, because a newer one probably follows."""
-_KEYED = {"conditions": "type", "podIPs": "ip", "hostIPs": "ip"}
+_MERGE_KEYS = {"conditions": "type", "podIPs": "ip", "hostIPs": "ip"}
 
 
 def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, Any]:
@@ -36,11 +36,11 @@ def status_patch(old: Mapping[str, Any], new: Mapping[str, Any]) -> dict[str, An
         before, after = old.get(name), new.get(name)
         if before == after:
             continue
-        if name in _KEYED:
+        if name in _MERGE_KEYS:
             if name == "conditions":
                 # Conditions of others (readiness gates) are not ours to write.
                 before, after = ([c for c in part or () if is_own(c)] for part in (before, after))
-            entries = _keyed(_KEYED[name], before or (), after or ())
+            entries = _keyed_list_patch(_MERGE_KEYS[name], before or (), after or ())
             if entries:
                 patch[name] = entries
         else:
@@ -54,7 +54,7 @@ def revision(pod: Mapping[str, Any]) -> int:
     return int(text) if text.isdecimal() else 0
 
 
-def _keyed(key: str, before: Any, after: Any) -> list[dict[str, Any]]:
+def _keyed_list_patch(key: str, before: Any, after: Any) -> list[dict[str, Any]]:
     had = {entry[key]: entry for entry in before}
     entries = []
     for entry in after:
@@ -67,10 +67,10 @@ def _keyed(key: str, before: Any, after: Any) -> list[dict[str, Any]]:
     return [*entries, *({key: gone, "$patch": "delete"} for gone in had)]
 
 
-def essence(status: Mapping[str, Any]) -> dict[str, Any]:
+def owned_fields(status: Mapping[str, Any]) -> dict[str, Any]:
     """The fields that others must not change, and that the server stores unchanged: phase, address, the status of the
     conditions, and the id and readiness of each container."""
-    conditions = {c["type"]: c.get("status") for c in status.get("conditions") or () if c["type"] in OWNED}
+    conditions = {c["type"]: c.get("status") for c in status.get("conditions") or () if c["type"] in OWNED_CONDITIONS}
     lists = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
     containers = [
         (
@@ -86,7 +86,7 @@ def essence(status: Mapping[str, Any]) -> dict[str, Any]:
     return {"phase": status.get("phase"), "ip": status.get("podIP") or "", "is": conditions, "containers": containers}
 
 
-def tells(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
+def is_urgent(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
     """Whether somebody may be waiting for the change: it affects the phase, or whether the pod is ready."""
 
     def ready(status: Mapping[str, Any]) -> bool:
@@ -98,10 +98,10 @@ def tells(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
 class Reporter:
     """The status of one pod. New statuses are compared with what was sent, not with what the server returned. The
     server's form may differ permanently (a quantity, a null), and comparing with it would never end. Changes by others
-    are detected by `essence`.
+    are detected by `owned_fields`.
 
-    `offer` sets a new status. `seen` reports the object in the API; if a controller changed the pod's status because
-    its node was silent, that is reverted. `run` sends. `flushed` waits until the last status has been written (or is
+    `offer` sets a new status. `on_update` takes the API's object; if a controller changed the pod's status because
+    its node was silent, that is reverted. `run` sends. `flush` waits until the last status has been written (or is
     obsolete).
     """
 
@@ -115,68 +115,68 @@ class Reporter:
         self._latch = Latch()
         self._idle = asyncio.Event()
         self._idle.set()
-        self._moot = False
-        self._hurry = False
+        self._pod_is_gone = False
+        self._flushing = False
         self._offered = self._written = float("-inf")
         self._revision = 0
-        self._look_again = False
+        self._compare_after_write = False
 
     @property
     def is_idle(self) -> bool:
         return self._idle.is_set()
 
-    def seen(self, pod: Mapping[str, Any]) -> None:
+    def on_update(self, pod: Mapping[str, Any]) -> None:
         """Compare a revision from the watch with the status that was sent."""
         if not self._idle.is_set():
-            self._look_again = True
+            self._compare_after_write = True
         elif revision(pod) > self._revision:
             self._compare(pod)
 
     def _compare(self, pod: Mapping[str, Any]) -> None:
         there = pod.get("status") or {}
-        if there.get("phase") in ("Succeeded", "Failed") or essence(there) == essence(self._sent):
+        if there.get("phase") in ("Succeeded", "Failed") or owned_fields(there) == owned_fields(self._sent):
             # A pod that has ended does not start again, whoever ended it.
             return
         self._sent = there
-        self._look()
+        self._update_patch()
 
     def offer(self, status: Mapping[str, Any]) -> None:
         if status != self._wanted:  # most checks of a pod find no change
             self._wanted = status
-            self._look()
+            self._update_patch()
 
-    def _look(self) -> None:
+    def _update_patch(self) -> None:
         self._due = status_patch(self._sent, self._wanted)
-        if self._due and not self._moot:
+        if self._due and not self._pod_is_gone:
             if self._idle.is_set():
                 self._offered = time.monotonic()
             self._idle.clear()
             self._latch.set()
 
-    async def flushed(self) -> None:
+    async def flush(self) -> None:
         """Wait until the server has the last status, which is then sent immediately."""
         if not self._idle.is_set():
-            self._hurry = True
+            self._flushing = True
             self._latch.set()
         await self._idle.wait()
 
-    def _pause(self) -> float:
+    def _delay_seconds(self) -> float:
         """Seconds until the status may be sent. An important change is sent at once, but not sooner than the interval
         since the last write. A status that only describes progress waits for the next one."""
-        if self._hurry:
+        if self._flushing:
             return 0.0
         until = self._written + INTERVAL_SECONDS
-        if not tells(self._sent, self._wanted):
-            until = max(until, self._offered + STEP_SECONDS)
+        if not is_urgent(self._sent, self._wanted):
+            until = max(until, self._offered + PROGRESS_DELAY_SECONDS)
         return until - time.monotonic()
 
     async def run(self) -> None:
         backoff = Backoff(0.1, 10.0)
         if self._due:  # A failed run has left a patch.
             self._latch.set()
-        while not self._moot:
+        while not self._pod_is_gone:
             await self._latch.wait()
-            while (pause := self._pause()) > 0:
+            while (pause := self._delay_seconds()) > 0:
                 await self._latch.wait(pause)  # a more urgent status may be offered meanwhile
             wanted, patch = self._wanted, self._due
             if patch:
@@ -184,10 +184,10 @@ class Reporter:
                 try:
                     answer = await self._patch(patch)
                 except NotFound:
-                    self._moot = True
+                    self._pod_is_gone = True
                 except Conflict:
                     # Another pod has this name now.
-                    self._moot = True
+                    self._pod_is_gone = True
                 except ApiError as error:
                     log.warning(
                         "could not update a pod's status",
@@ -201,12 +201,12 @@ class Reporter:
                 self._sent = wanted
                 self._due = {} if wanted is self._wanted else status_patch(wanted, self._wanted)
                 self._revision = max(self._revision, revision(answer))
-                if self._look_again and answer:
-                    self._look_again = False
+                if self._compare_after_write and answer:
+                    self._compare_after_write = False
                     self._compare(answer)
-            if self._moot or not self._due:
+            if self._pod_is_gone or not self._due:
                 self._idle.set()
-                self._hurry = False
+                self._flushing = False
             else:
                 self._latch.set()
 

@@ -27,7 +27,7 @@ from knarr.kits.text.gofmt import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
 from ..runtime import Container, ContainerState, Sandbox
-from .observed import CrashBackoff, Failure, Observed, Rejection, deleting
+from .observed import CrashBackoff, Failure, ObservedState, Rejection, is_deleting
 from .podspec import CONTAINER_HASH, container_hash
 from .resources import is_sidecar
 from .status import has_init_failed, next_restart_count, restart_count, should_restart
@@ -126,15 +126,15 @@ class _Plan:
 def grace_seconds(pod: Mapping[str, Any]) -> int:
     """The grace period for the end of the pod."""
     metadata = pod["metadata"]
-    value = metadata.get("deletionGracePeriodSeconds") if deleting(pod) else None
+    value = metadata.get("deletionGracePeriodSeconds") if is_deleting(pod) else None
     if value is None:
         value = pod["spec"].get("terminationGracePeriodSeconds")
     return 30 if value is None else int(value)
 
 
-def step(pod: Mapping[str, Any], observed: Observed, now: float) -> Decision:
+def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decision:
     """`now` is the Unix time."""
-    if deleting(pod) or observed.gone or observed.rejection is not None:
+    if is_deleting(pod) or observed.gone or observed.rejection is not None:
         return _end(pod, observed)
     status = pod.get("status") or {}
     if status.get("phase") in ("Succeeded", "Failed"):
@@ -162,9 +162,9 @@ def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace:
     return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}", held=n in held) for n, c in alive)
 
 
-def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
+def _stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action, ...]:
     """Stop the containers first, and then the sandboxes. Returns nothing when all have stopped."""
-    grace = 1 if observed.gone and not deleting(pod) else grace_seconds(pod)
+    grace = 1 if observed.gone and not is_deleting(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
         grace = min(grace, observed.rejection.grace)
     if observed.shutdown_grace is not None:
@@ -173,22 +173,24 @@ def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
-def _end(pod: Mapping[str, Any], observed: Observed) -> Decision:
+def _end(pod: Mapping[str, Any], observed: ObservedState) -> Decision:
     if stops := _stop(pod, observed):
         return Decision(stops)
     if not observed.cleaned:
         return Decision((Cleanup(),))
-    if deleting(pod) or observed.gone:
+    if is_deleting(pod) or observed.gone:
         return Decision((Forget(),))
     return Decision()
 
 
-def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) -> Decision:
+def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     newest = observed.sandboxes[0] if observed.sandboxes else None
     usable = newest is not None and newest.ready and (bool(newest.ips) or bool(spec.get("hostNetwork")))
     # If a container has outlived its sandbox, its address is no longer the pod's.
-    strays = [(n, c) for n, c in observed.all_running() if newest is None or not usable or not _inside(newest, c)]
+    strays = [
+        (n, c) for n, c in observed.all_running() if newest is None or not usable or not _is_in_sandbox(newest, c)
+    ]
     if kills := _kill(pod, strays, grace_seconds(pod)):
         return Decision(kills, wake_at=wake)
     stale = [s for s in observed.sandboxes if s.ready and (s is not newest or not usable)]
@@ -200,13 +202,13 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
     if not usable:
         return _new_sandbox(pod, observed, now, wake)
     plan = _Plan(_prune(observed), {}, wake)
-    initialized = _init(pod, observed, now, plan)
-    if not initialized and _failed_init(pod, observed):
+    initialized = _plan_init_containers(pod, observed, now, plan)
+    if not initialized and _init_failed_for_good(pod, observed):
         return Decision((*_prune(observed), *_end(pod, observed).actions), plan.waiting, plan.wake_at)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
         if observed.newest(container["name"]) is None and not observed.beyond_limit:
-            _start(pod, container, observed, now, plan)
+            _plan_start(pod, container, observed, now, plan)
     if not initialized:
         return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
     kept = 0
@@ -215,7 +217,7 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
         name = container["name"]
         current = observed.newest(name)
         if current is not None and current.state is ContainerState.RUNNING:
-            kill = _why_kill(pod, container, current, observed)
+            kill = _kill_if_needed(pod, container, current, observed)
             kept += 1
             held = held or current.id in observed.hooks
             if kill is not None:
@@ -225,7 +227,7 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
             kept += 1
             if held:
                 continue
-            starts = _start(pod, container, observed, now, plan)
+            starts = _plan_start(pod, container, observed, now, plan)
             # Later containers may rely on the postStart hook having finished.
             held = starts and bool((container.get("lifecycle") or {}).get("postStart"))
     if kept == 0:
@@ -234,14 +236,14 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
     return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
 
 
-def _new_sandbox(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) -> Decision:
+def _new_sandbox(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     attempt = max((s.attempt for s in observed.sandboxes), default=-1) + 1
     policy = spec.get("restartPolicy", "Always")
     if observed.containers and attempt:
         done = [c for c in spec["containers"] if not should_restart(pod, c, observed.newest(c["name"]))]
         began = any(observed.newest(c["name"]) is not None for c in spec["containers"])
-        if policy == "Never" and len(done) < len(spec["containers"]) and not _failed_init(pod, observed):
+        if policy == "Never" and len(done) < len(spec["containers"]) and not _init_failed_for_good(pod, observed):
             return Decision((Reject(SANDBOX_LOST),))
         if policy == "Never" or (began and len(done) == len(spec["containers"])):
             return Decision(_end(pod, observed).actions, wake_at=wake)
@@ -252,24 +254,25 @@ def _new_sandbox(pod: Mapping[str, Any], observed: Observed, now: float, wake: f
     return Decision((CreateSandbox(attempt),), wake_at=wake)
 
 
-def _inside(sandbox: Sandbox, container: Container) -> bool:
+def _is_in_sandbox(sandbox: Sandbox, container: Container) -> bool:
     return container.sandbox_id in ("", sandbox.id)
 
 
-def _init(pod: Mapping[str, Any], observed: Observed, now: float, plan: _Plan) -> bool:
+def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan) -> bool:
     """Plan the init containers in order. Returns whether the main containers may start."""
     spec = pod["spec"]
     main_began = any(
-        (c := observed.newest(m["name"])) is not None and _inside(observed.sandboxes[0], c) for m in spec["containers"]
+        (c := observed.newest(m["name"])) is not None and _is_in_sandbox(observed.sandboxes[0], c)
+        for m in spec["containers"]
     )
     for container in spec.get("initContainers") or ():
         name = container["name"]
         current = observed.newest(name)
-        fresh = current is not None and _inside(observed.sandboxes[0], current)
+        fresh = current is not None and _is_in_sandbox(observed.sandboxes[0], current)
         running = fresh and current is not None and current.state is ContainerState.RUNNING
         if is_sidecar(container):
             if running and current is not None:
-                kill = _why_kill(pod, container, current, observed)
+                kill = _kill_if_needed(pod, container, current, observed)
                 if kill is not None:
                     plan.actions.append(kill)
                 probe = observed.probes.get(current.id)
@@ -277,7 +280,7 @@ def _init(pod: Mapping[str, Any], observed: Observed, now: float, plan: _Plan) -
                 if (started and current.id not in observed.hooks) or main_began:
                     continue
                 return False
-            _start(pod, container, observed, now, plan)
+            _plan_start(pod, container, observed, now, plan)
             if main_began:
                 continue
             return False
@@ -290,7 +293,7 @@ def _init(pod: Mapping[str, Any], observed: Observed, now: float, plan: _Plan) -
             continue
         if fresh and current is not None and not should_restart_init(pod, current):
             return False
-        _start(pod, container, observed, now, plan)
+        _plan_start(pod, container, observed, now, plan)
         return False
     return True
 
@@ -302,7 +305,7 @@ def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
     return bool(pod["spec"].get("restartPolicy", "Always") != "Never")
 
 
-def _failed_init(pod: Mapping[str, Any], observed: Observed) -> bool:
+def _init_failed_for_good(pod: Mapping[str, Any], observed: ObservedState) -> bool:
     for container in pod["spec"].get("initContainers") or ():
         current = observed.newest(container["name"])
         if is_sidecar(container) or current is None or current.state is not ContainerState.EXITED:
@@ -312,8 +315,8 @@ def _failed_init(pod: Mapping[str, Any], observed: Observed) -> bool:
     return False
 
 
-def _why_kill(
-    pod: Mapping[str, Any], container: Mapping[str, Any], current: Container, observed: Observed
+def _kill_if_needed(
+    pod: Mapping[str, Any], container: Mapping[str, Any], current: Container, observed: ObservedState
 ) -> KillContainer | None:
     name = container["name"]
     probe = observed.probes.get(current.id)
@@ -333,7 +336,9 @@ def _why_kill(
     return KillContainer(current.id, name, grace, message, reason)
 
 
-def _start(pod: Mapping[str, Any], container: Mapping[str, Any], observed: Observed, now: float, plan: _Plan) -> bool:
+def _plan_start(
+    pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan
+) -> bool:
     """Add the container's start to the plan, or its wait. Returns whether it starts now."""
     name, metadata = container["name"], pod["metadata"]
     if not observed.volumes_ready:
@@ -364,7 +369,7 @@ def _start(pod: Mapping[str, Any], container: Mapping[str, Any], observed: Obser
     return True
 
 
-def _prune(observed: Observed) -> list[Action]:
+def _prune(observed: ObservedState) -> list[Action]:
     """Obsolete records: all but the newest two of each container, and old sandboxes without containers."""
     actions: list[Action] = []
     used: set[str] = set()

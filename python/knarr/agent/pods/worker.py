@@ -21,18 +21,18 @@ from knarr.kits.tasks import Backoff, describe_error, supervise
 from .. import metrics
 from ..node.pressure import EMPTY_DIR_LIMIT, is_critical
 from ..runtime import Container, ContainerState, Sandbox
-from ..volumes import unused
-from ..volumes.disk_queue import SCANNERS, in_disk_thread
+from ..volumes import unused_volumes
+from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from . import interrupted, limits
 from . import step as steps
-from .actions import History, PodActions
+from .actions import ContainerHistory, PodActions
 from .admission import demands
-from .observed import Observed, ProbeState, Rejection, deleting, is_finished
+from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished
 from .podspec import every_container, pod_dir
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
 from .shared import Shared
-from .status import OWNED, pod_status
+from .status import OWNED_CONDITIONS, pod_status
 
 log = logging.getLogger(__name__)
 
@@ -60,7 +60,7 @@ class PodWorker(PodActions):
         self._outdated_volumes: set[str] = set()
         self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
         self._usage_due = 0.0
-        self._beyond_limit = self._size.excess if self.ended or deleting(pod) else ""
+        self._beyond_limit = self._size.excess if self.ended or is_deleting(pod) else ""
         self.demands = demands(pod)
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self._status: dict[str, Any] = dict(pod.get("status") or {})
@@ -80,16 +80,20 @@ class PodWorker(PodActions):
     @property
     def is_settled(self) -> bool:
         """Whether the pod has finished, and there is nothing to do until it is deleted."""
-        return self._cleaned and self._reporter.is_idle and not (self._doing or self._gone or deleting(self.pod))
+        return (
+            self._cleaned
+            and self._reporter.is_idle
+            and not (self._running_actions or self._gone or is_deleting(self.pod))
+        )
 
     # Inputs
 
     def update(self, pod: dict[str, Any]) -> None:
         """Accept a new revision of the pod."""
-        self._reporter.seen(pod)
-        before, self.pod = self.pod, (pod := self._resizer.view(pod))
-        others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED]
-        ours = [c for c in self._status.get("conditions") or () if c["type"] in OWNED]
+        self._reporter.on_update(pod)
+        before, self.pod = self.pod, (pod := self._resizer.update_pod(pod))
+        others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED_CONDITIONS]
+        ours = [c for c in self._status.get("conditions") or () if c["type"] in OWNED_CONDITIONS]
         self._status["conditions"] = [*ours, *others]
         changed = any(before["metadata"].get(k) != pod["metadata"].get(k) for k in ("labels", "annotations"))
         if before["spec"] != pod["spec"] or changed:
@@ -103,7 +107,7 @@ class PodWorker(PodActions):
         images = {c["name"]: c.get("image") for c in every_container(before)}
         for container in every_container(self.pod):
             if container.get("image") != images.get(name := container["name"]):
-                self._histories[name] = History(restarting=self._histories[name].restarting)
+                self._histories[name] = ContainerHistory(restarting=self._histories[name].restarting)
 
     def _spec_changed(self) -> None:
         self._size = limits.PodSize(self.pod)
@@ -111,7 +115,7 @@ class PodWorker(PodActions):
         self._volumes.update(self._context())
         self._volumes_due = 0.0
 
-    def deleted(self) -> None:
+    def on_deleted(self) -> None:
         """The object is no longer in the API."""
         self._gone = True
         self._latch.set()
@@ -124,7 +128,7 @@ class PodWorker(PodActions):
         """Terminate the pod at once, unless it is critical. `signal` names the resource that it used too much of."""
         if self._rejection is None and not is_critical(self.pod):
             metrics.EVICTIONS.increment(signal)
-            self._tell("Warning", "Evicted", message)
+            self._record_event("Warning", "Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
 
     async def shut_down(self, grace_max: int) -> None:
@@ -142,9 +146,9 @@ class PodWorker(PodActions):
         self._latch.set()
         await self._stopped.wait()
 
-    async def reported(self) -> None:
+    async def flush_status(self) -> None:
         """Wait until the API server has the pod's status."""
-        await self._reporter.flushed()
+        await self._reporter.flush()
 
     async def remove_dead(self) -> None:
         """Remove the containers of a finished pod, to free disk space."""
@@ -189,38 +193,40 @@ class PodWorker(PodActions):
                     if self.finished:
                         break
                     wake = self._sync(clock())
-                if not self._doing:
+                if not self._running_actions:
                     self._end_operation()
                 await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
-                if len(self._doing) > BATCH_ACTIONS:
-                    await asyncio.sleep(len(self._doing) * BATCH_SECONDS_PER_ACTION)
+                if len(self._running_actions) > BATCH_ACTIONS:
+                    await asyncio.sleep(len(self._running_actions) * BATCH_SECONDS_PER_ACTION)
             self._end_operation()
         except Exception as failure:
-            self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
+            self._record_event("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
             raise
 
     def _end_operation(self) -> None:
         if self._operation is not None:
             (kind, began), self._operation = self._operation, None
-            metrics.POD_WORKER.observe(time.monotonic() - began, "kill" if self._gone or deleting(self.pod) else kind)
+            metrics.POD_WORKER.observe(
+                time.monotonic() - began, "kill" if self._gone or is_deleting(self.pod) else kind
+            )
 
     def _sync(self, now: float) -> float:
         """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
         self._shared.logs.observe(self.pod, self.containers.values())
         if self._unread_messages():
             # A container's end is reported once, and the cleanup removes its files.
-            self._once("messages", "", self._read_messages)
+            self._spawn_once("messages", "", self._read_messages)
             return math.inf
-        wake = min(self._limits_step(now), self._resize_step(now), self._volumes_step(now))
+        wake = min(self._sync_limits(now), self._sync_resize(now), self._sync_volumes(now))
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
-        self._show(decision, now)
+        self._report_status(decision, now)
         self._release_kills(decision.actions)
         for action in decision.actions:
             self.begin(action)
-        if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._doing):
+        if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._running_actions):
             self._stopped.set()
-        return min(wake, decision.wake_at, self._usage_step(now))
+        return min(wake, decision.wake_at, self._sync_usage(now))
 
     def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
         super()._action_failed(key, error)
@@ -228,7 +234,7 @@ class PodWorker(PodActions):
             self._volumes_due = 0.0
 
     def _dead_sandboxes(self) -> frozenset[str]:
-        if ("sandbox", "") in self._doing:
+        if ("sandbox", "") in self._running_actions:
             return frozenset()  # the runtime may list the new one before it is ready
         return frozenset(s.id for s in self.sandboxes.values() if not s.ready) - self._stopped_sandboxes
 
@@ -238,7 +244,7 @@ class PodWorker(PodActions):
             return dict.fromkeys(self.containers, ProbeState(ready=False))
         return {cid: probes.state for cid, probes in self._probes()}
 
-    def _observe(self) -> Observed:
+    def _observe(self) -> ObservedState:
         by_name: dict[str, list[Container]] = {}
         for container in self.containers.values():
             shown = interrupted.as_failed(container) if container.id in self._interrupted else container
@@ -247,7 +253,7 @@ class PodWorker(PodActions):
             by_name.setdefault(container.name, []).append(shown)
         for found in by_name.values():
             found.sort(key=lambda c: (c.attempt, c.created_at), reverse=True)
-        return Observed(
+        return ObservedState(
             sandboxes=tuple(sorted(self.sandboxes.values(), key=lambda s: (s.attempt, s.created_at), reverse=True)),
             containers={name: tuple(found) for name, found in by_name.items()},
             probes=self._probe_states(),
@@ -268,15 +274,15 @@ class PodWorker(PodActions):
             shutdown_grace=self._shutdown_grace,
         )
 
-    def _show(self, decision: steps.Decision, now: float) -> None:
+    def _report_status(self, decision: steps.Decision, now: float) -> None:
         """Compute and report the status, and record an Event for each new back-off."""
         for name in decision.waiting:
-            if not self._histories[name].told_backoff:
-                self._histories[name].told_backoff = True
+            if not self._histories[name].backoff_reported:
+                self._histories[name].backoff_reported = True
                 metadata = self.pod["metadata"]
                 where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
                 text = f"Back-off restarting failed container {name} in pod {where}"
-                self._tell("Warning", "BackOff", text, name)
+                self._record_event("Warning", "BackOff", text, name)
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
@@ -301,48 +307,48 @@ class PodWorker(PodActions):
         return bool(self._beyond_limit) and not self.has_started()
 
     def _is_ending(self) -> bool:
-        ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
+        ended = self._gone or is_deleting(self.pod) or self._rejection is not None or self._cleaned
         return ended or self._status.get("phase") in ("Succeeded", "Failed")
 
     # Resources
 
-    def _limits_step(self, now: float) -> float:
+    def _sync_limits(self, now: float) -> float:
         """Reserve the pod's part of its namespace's shares. Returns when to try again."""
         if self._is_ending():
             return math.inf
         before, self._beyond_limit = self._beyond_limit, self._size.reserve(self._shared.pools)
         if self._beyond_limit not in ("", before):
             what = "container" if self._is_blocked() else "ephemeral container"
-            self._tell("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")
+            self._record_event("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
-    def _resize_step(self, now: float) -> float:
+    def _sync_resize(self, now: float) -> float:
         """Allocate and apply a pending resize. Returns when to check again."""
         resizer = self._resizer
-        if self.ended or deleting(self.pod) or self._rejection is not None:
+        if self.ended or is_deleting(self.pod) or self._rejection is not None:
             return math.inf
-        pod = resizer.ask(self.pod, now)
+        pod = resizer.allocate(self.pod, now)
         if pod is not self.pod:
             self.pod = pod
             self._spec_changed()
-        behind = resizer.behind(self.pod, self.containers)
-        if ("resize", "") in self._doing or now < resizer.due:
+        outdated = resizer.outdated_containers(self.pod, self.containers)
+        if ("resize", "") in self._running_actions or now < resizer.due:
             return resizer.wake_at()
-        if any(("kill", container.id) in self._doing for _, container in behind):
+        if any(("kill", container.id) in self._running_actions for _, container in outdated):
             return math.inf  # the end of the kill wakes the worker
-        if behind:
-            self._spawn(("resize", ""), resizer.apply(self.pod, behind))
+        if outdated:
+            self._spawn(("resize", ""), resizer.apply(self.pod, outdated))
         elif resizer.progress is not None:
             self._spawn(("resize", ""), resizer.finish(self.pod))
         return resizer.wake_at()
 
     # Volumes
 
-    def _volumes_step(self, now: float) -> float:
+    def _sync_volumes(self, now: float) -> float:
         """Set up or refresh the volumes if that is due. Returns when to check again."""
         if self._is_ending() or self._is_blocked():
             return math.inf
-        if ("volumes", "") in self._doing:
+        if ("volumes", "") in self._running_actions:
             return math.inf  # its end wakes the worker
         if now < self._volumes_due:
             return self._volumes_due
@@ -352,19 +358,25 @@ class PodWorker(PodActions):
 
     def has_refreshed(self, volume: str) -> bool:
         """Whether the volume has all changes that this worker has received."""
-        return self._volumes_due > 0 and ("volumes", "") not in self._doing and volume not in self._outdated_volumes
+        return (
+            self._volumes_due > 0
+            and ("volumes", "") not in self._running_actions
+            and volume not in self._outdated_volumes
+        )
 
     async def _setup_volumes(self) -> None:
         shared = self._shared
         await self._read_objects()
-        errors = await self._volumes.setup(unused(self.pod))
+        errors = await self._volumes.setup(unused_volumes(self.pod))
         self._outdated_volumes = set(errors)
         if not errors:
             # After an error, the back-off decides instead. An overdue renewal would retry at once.
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())
         for name, message in errors.items():
             if self._volume_errors is None or self._volume_errors.get(name) != message:
-                self._tell("Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}')
+                self._record_event(
+                    "Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}'
+                )
         if errors and (self._volume_errors == {} or all(map(self._volumes.is_ready, errors))):
             # Mounted volumes stay as they are while a source is missing: containers go on with the old content.
             errors = {}
@@ -375,16 +387,16 @@ class PodWorker(PodActions):
             self._volume_retry.reset()
         self._volume_errors = errors
 
-    def _usage_step(self, now: float) -> float:
+    def _sync_usage(self, now: float) -> float:
         if self._rejection is not None or self._gone or not self._volumes.limited():
             return math.inf
         if now >= self._usage_due:
             self._usage_due = now + USAGE_PERIOD_SECONDS
-            self._once("usage", "", self._check_usage)
+            self._spawn_once("usage", "", self._check_usage)
         return self._usage_due
 
     async def _check_usage(self) -> None:
-        over = await in_disk_thread(self._volumes.over_limit, SCANNERS)
+        over = await in_disk_thread(self._volumes.over_limit, SCAN_THREADS)
         if over is not None:
             text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '
             self.evict(EMPTY_DIR_LIMIT, text)
@@ -412,13 +424,13 @@ class PodWorker(PodActions):
         for cid, (container, spec) in wanted.items():
             if self._runs[cid].probes is None:
                 self._runs[cid].probes = self._start_probes(container, spec)
-        if deleting(self.pod) or self._rejection is not None:
+        if is_deleting(self.pod) or self._rejection is not None:
             for _, probes in self._probes():
-                probes.only_readiness()
+                probes.stop_liveness_probes()
 
     def _start_probes(self, container: Container, spec: Mapping[str, Any]) -> ContainerProbes:
         def unhealthy(reason: str, text: str) -> None:
-            self._tell("Warning", reason, text, spec["name"])
+            self._record_event("Warning", reason, text, spec["name"])
 
         entries = (*(self._status.get("containerStatuses") or ()), *(self._status.get("initContainerStatuses") or ()))
         before: Mapping[str, Any] = next(

@@ -5,6 +5,7 @@ decides what to start and when. Implementations: `cri` (any CRI endpoint), `dock
 containers). All of them must pass `tests/cluster/agent/test_runtime.py`.
 
 Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in the CRI.
+The order of released fields is public, so add new fields after a `KW_ONLY` marker.
 """
 
 from __future__ import annotations
@@ -78,6 +79,7 @@ class RuntimeInfo:
     recursive_readonly: bool = False  # Its default handler supports such mounts.
     selinux: bool = False  # It labels containers.
     strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -89,6 +91,7 @@ class Namespaces:
     host_ipc: bool = False
     share_process: bool = False  # The pod's containers have one PID namespace.
     target: str = ""  # the id of the container whose PID namespace this one joins
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -140,6 +143,7 @@ class Security:
     readonly_paths: tuple[str, ...] = ()
     apparmor: str = ""  # like seccomp, with "Localhost:NAME"; "" lets the runtime decide
     selinux: SELinuxLabel | None = None
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -152,6 +156,7 @@ class Mount:
     propagation: str = "None"
     recursive_readonly: bool = False
     selinux_relabel: bool = False
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -184,6 +189,7 @@ class SandboxSpec:
     limits: Limits = Limits()
     runtime_handler: str = ""
     overhead: Limits = Limits()
+    _: KW_ONLY
 
 
 @earlier_order(
@@ -216,6 +222,7 @@ class ContainerSpec:
     security: Security = Security()
     namespaces: Namespaces = Namespaces()
     block_volumes: tuple[Device, ...] = ()
+    _: KW_ONLY
 
     @property
     def all_devices(self) -> tuple[Device, ...]:
@@ -272,6 +279,7 @@ class Image:
     uid: int | None = None
     username: str = ""
     pinned: bool = False  # It must not be removed.
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)

@@ -140,16 +140,16 @@ class CriRuntime:
         """If a mount hides the pod's network namespace, remove that first."""
         request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
         try:
-            await self._forgiving("StopPodSandbox", request)
+            await self._call_ignoring_not_found("StopPodSandbox", request)
         except RuntimeCallError as error:
-            if not (path := netns.stuck(str(error))):
+            if not (path := netns.hidden_file_in(str(error))):
                 raise
             log.info("network namespace freed", extra={"path": path})
-            await asyncio.to_thread(netns.free, path)
-            await self._forgiving("StopPodSandbox", request)
+            await asyncio.to_thread(netns.remove_hidden, path)
+            await self._call_ignoring_not_found("StopPodSandbox", request)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
-        await self._forgiving("RemovePodSandbox", pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id))
+        await self._call_ignoring_not_found("RemovePodSandbox", pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id))
 
     async def sandbox(self, sandbox_id: str) -> Sandbox:
         s = (await self._call("PodSandboxStatus", pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id))).status
@@ -176,10 +176,10 @@ class CriRuntime:
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None:
         request = pb.StopContainerRequest(container_id=container_id, timeout=grace_seconds)
-        await self._forgiving("StopContainer", request, grace_seconds + CALL_SECONDS)
+        await self._call_ignoring_not_found("StopContainer", request, grace_seconds + CALL_SECONDS)
 
     async def remove_container(self, container_id: str) -> None:
-        await self._forgiving("RemoveContainer", pb.RemoveContainerRequest(container_id=container_id))
+        await self._call_ignoring_not_found("RemoveContainer", pb.RemoveContainerRequest(container_id=container_id))
 
     async def container(self, container_id: str) -> Container:
         s = (await self._call("ContainerStatus", pb.ContainerStatusRequest(container_id=container_id))).status
@@ -334,7 +334,7 @@ class CriRuntime:
         await self._exec.close()
         await self._channel.close()
 
-    async def _forgiving(self, method: str, request: Any, timeout_seconds: float = CALL_SECONDS) -> None:
+    async def _call_ignoring_not_found(self, method: str, request: Any, timeout_seconds: float = CALL_SECONDS) -> None:
         try:
             await self._call(method, request, timeout_seconds)
         except RuntimeCallError as error:

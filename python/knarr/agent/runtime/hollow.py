@@ -112,7 +112,7 @@ class HollowRuntime:
         return self._sandboxes[sandbox_id]
 
     async def sandboxes(self, labels: Mapping[str, str] | None = None) -> Sequence[Sandbox]:
-        return [replace(s, ips=()) for s in self._sandboxes.values() if _has(s.labels, labels)]
+        return [replace(s, ips=()) for s in self._sandboxes.values() if _matches_labels(s.labels, labels)]
 
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str:
         if not (await self.sandbox(sandbox_id)).ready:
@@ -130,7 +130,7 @@ class HollowRuntime:
             annotations=dict(spec.annotations),
             log_path=spec.log_path,
         )
-        ends = _ends(spec, sandbox)
+        ends = _planned_exit(spec, sandbox)
         if ends is not None:
             self._ends[made.id] = ends
         self._containers[made.id] = made
@@ -173,7 +173,7 @@ class HollowRuntime:
         return self._containers[container_id]
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
-        return [c for c in self._containers.values() if _has(c.labels, labels)]
+        return [c for c in self._containers.values() if _matches_labels(c.labels, labels)]
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
         if (await self.container(container_id)).state is not ContainerState.RUNNING:
@@ -237,7 +237,7 @@ class HollowRuntime:
         return
 
 
-def _ends(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None:
+def _planned_exit(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None:
     """Return the seconds until a container exits, and its exit code. None means that it runs until it is stopped."""
     if spec.role == "init":
         return 0.0, 0
@@ -258,5 +258,5 @@ def _amount(annotations: Mapping[str, str], name: str, usual: Fraction) -> Fract
         return usual
 
 
-def _has(labels: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
+def _matches_labels(labels: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
     return all(labels.get(k) == v for k, v in (wanted or {}).items())

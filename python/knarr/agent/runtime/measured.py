@@ -53,11 +53,11 @@ limited by their callers. Stopping a container never waits, because its grace pe
 CALLS_SHARE = 32
 
 
-def measured(runtime: Runtime) -> Runtime:
-    return cast("Runtime", _Measured(runtime))
+def instrument(runtime: Runtime) -> Runtime:
+    return cast("Runtime", _InstrumentedRuntime(runtime))
 
 
-class _Measured:
+class _InstrumentedRuntime:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self._slots: dict[str, FairSlots] = {}
@@ -68,10 +68,12 @@ class _Measured:
         found = getattr(self._runtime, name)
         if name in OPERATIONS:
             found = partial(_call, OPERATIONS[name], found)
-        return partial(_in_turn, self._slots[name], found) if name in self._slots else found
+        return partial(_call_in_slot, self._slots[name], found) if name in self._slots else found
 
 
-async def _in_turn(pool: FairSlots, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any) -> Any:
+async def _call_in_slot(
+    pool: FairSlots, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any
+) -> Any:
     async with pool.hold():
         return await method(*arguments, **keywords)
 

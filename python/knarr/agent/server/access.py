@@ -29,12 +29,12 @@ REVIEWS_MAX = 8
 ANONYMOUS = "system:anonymous"
 """The user of a client without a certificate."""
 _VERBS = {"POST": "create", "GET": "get", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}
-_FINE = {"pods": "pods", "runningpods": "pods", "healthz": "healthz", "configz": "configz"}
-_OWN = {"stats": "stats", "metrics": "metrics", "logs": "log", "checkpoint": "checkpoint"}
+_FINE_GRAINED_SUBRESOURCES = {"pods": "pods", "runningpods": "pods", "healthz": "healthz", "configz": "configz"}
+_DEDICATED_SUBRESOURCES = {"stats": "stats", "metrics": "metrics", "logs": "log", "checkpoint": "checkpoint"}
 
 
 @dataclass(frozen=True)
-class Asker:
+class UserInfo:
     """A user, as certificates and TokenReviews name it."""
 
     name: str
@@ -44,7 +44,7 @@ class Asker:
 
 
 @dataclass(frozen=True)
-class Denied:
+class Denial:
     code: int
     message: str
 
@@ -54,7 +54,7 @@ def segments(path: str) -> list[str]:
     return [part for part in path.split("/") if part]
 
 
-def trusted(groups: Sequence[str], path: str) -> bool:
+def is_trusted(groups: Sequence[str], path: str) -> bool:
     """Whether these groups of a client certificate are enough for the path."""
     return "system:masters" in groups or ("system:nodes" in groups and segments(path)[:1] == ["images"])
 
@@ -62,7 +62,10 @@ def trusted(groups: Sequence[str], path: str) -> bool:
 def subresources(path: str) -> list[str]:
     """The subresources of `nodes` that a path belongs to. Access to one of them is enough."""
     first = next(iter(segments(path)), "")
-    return [*([_FINE[first]] if first in _FINE else ()), _OWN.get(first, "proxy")]
+    return [
+        *([_FINE_GRAINED_SUBRESOURCES[first]] if first in _FINE_GRAINED_SUBRESOURCES else ()),
+        _DEDICATED_SUBRESOURCES.get(first, "proxy"),
+    ]
 
 
 class Access:
@@ -77,34 +80,34 @@ class Access:
     def forget_tokens(self) -> None:
         """Clear the cache after a key or host was removed. Caching pauses for a while, because a master may learn of
         the removal later than this node."""
-        self._kept = {key: kept for key, kept in self._kept.items() if not isinstance(kept[1], Asker)}
+        self._kept = {key: kept for key, kept in self._kept.items() if not isinstance(kept[1], UserInfo)}
         self._caches_tokens_from = self._clock() + TOKEN_SECONDS
 
-    async def check(self, asker: Asker, headers: Mapping[str, str], method: str, path: str) -> Denied | None:
+    async def check(self, asker: UserInfo, headers: Mapping[str, str], method: str, path: str) -> Denial | None:
         """Why the request is denied, or None. headers: names in lower case."""
-        if trusted(asker.groups, path):
+        if is_trusted(asker.groups, path):
             return None
         if asker.name == ANONYMOUS:
             kind, _, token = headers.get("authorization", "").partition(" ")
-            known = await self._who(token.strip()) if kind.lower() == "bearer" and token.strip() else None
+            known = await self._authenticate(token.strip()) if kind.lower() == "bearer" and token.strip() else None
             if known is None:
-                return Denied(401, "Unauthorized")
+                return Denial(401, "Unauthorized")
             asker = known
         verb, wanted = _VERBS.get(method, ""), subresources(path)
         for subresource in wanted:
             try:
-                if await self._may(asker, verb, subresource):
+                if await self._authorize(asker, verb, subresource):
                     return None
             except ApiError:
                 where = f"user={asker.name}, verb={verb}, resource=nodes, subresource={subresource}"
-                return Denied(500, f"Authorization error ({where})")
+                return Denial(500, f"Authorization error ({where})")
         where = f"user={asker.name}, verb={verb}, resource=nodes, subresource(s)=[{' '.join(wanted)}]"
-        return Denied(403, f"Forbidden ({where})\n")
+        return Denial(403, f"Forbidden ({where})\n")
 
-    async def _who(self, token: str) -> Asker | None:
+    async def _authenticate(self, token: str) -> UserInfo | None:
         key = hashlib.sha256(token.encode()).digest()
-        if (kept := self._keeps(key)) is not None:
-            assert isinstance(kept, Asker)
+        if (kept := self._is_cached(key)) is not None:
+            assert isinstance(kept, UserInfo)
             return kept
         body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": {"token": token}}
         try:
@@ -115,14 +118,14 @@ class Access:
             return None
         user = status.get("user") or {}
         extra = tuple((name, tuple(values)) for name, values in sorted((user.get("extra") or {}).items()))
-        asker = Asker(user.get("username", ""), tuple(user.get("groups") or ()), user.get("uid") or "", extra)
+        asker = UserInfo(user.get("username", ""), tuple(user.get("groups") or ()), user.get("uid") or "", extra)
         if self._clock() >= self._caches_tokens_from:
-            self._keep(key, TOKEN_SECONDS, asker)
+            self._cache_answer(key, TOKEN_SECONDS, asker)
         return asker
 
-    async def _may(self, asker: Asker, verb: str, subresource: str) -> bool:
+    async def _authorize(self, asker: UserInfo, verb: str, subresource: str) -> bool:
         key = (asker, verb, subresource)
-        if (kept := self._keeps(key)) is not None:
+        if (kept := self._is_cached(key)) is not None:
             return bool(kept)
         attributes = {
             "verb": verb,
@@ -141,18 +144,18 @@ class Access:
         body = {"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": spec}
         status = await self._review(SUBJECT_ACCESS_REVIEWS, body)
         allowed = bool(status.get("allowed"))
-        self._keep(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
+        self._cache_answer(key, ALLOWED_SECONDS if allowed else REFUSED_SECONDS, allowed)
         return allowed
 
     async def _review(self, resource: Resource, body: dict[str, Any]) -> Mapping[str, Any]:
         async with self._reviews:
             return (await self._client.create(resource, body)).get("status") or {}
 
-    def _keeps(self, key: Any) -> Any:
+    def _is_cached(self, key: Any) -> Any:
         until, answer = self._kept.get(key, (0.0, None))
         return answer if self._clock() < until else None
 
-    def _keep(self, key: Any, seconds: float, answer: Any) -> None:
+    def _cache_answer(self, key: Any, seconds: float, answer: Any) -> None:
         self._kept.pop(key, None)
         while len(self._kept) >= ANSWERS_MAX:
             del self._kept[next(iter(self._kept))]

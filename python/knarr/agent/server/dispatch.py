@@ -13,8 +13,8 @@ from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from .access import Access, Asker
-from .handlers import Chunks, Handlers, Upgrade, Whole
+from .access import Access, UserInfo
+from .handlers import Chunks, Handlers, Response, Upgrade
 from .shares import StreamShares, pod_namespace, tenant_of
 
 if TYPE_CHECKING:
@@ -62,22 +62,22 @@ class Bridge:
             if not isinstance(answer, Upgrade):  # a session goes on in the core, which closes its call
                 self._streams.release(call)
 
-    async def _handle(self, call: Any) -> Whole | Chunks | Upgrade:
+    async def _handle(self, call: Any) -> Response | Chunks | Upgrade:
         request = call.request
         query: dict[str, list[str]] = {}
         for name, value in request.query:
             query.setdefault(name, []).append(value)
-        asker = Asker(request.user.name, tuple(request.user.groups))
+        asker = UserInfo(request.user.name, tuple(request.user.groups))
         if (denied := await self._access.check(asker, request.headers, request.method, request.path)) is not None:
-            return Whole(denied.code, _TEXT, denied.message.encode())
+            return Response(denied.code, _TEXT, denied.message.encode())
         if (namespace := pod_namespace(request.path)) and not self._streams.admit(namespace, call):
-            return Whole(429, _TEXT, b"the limit of logs and sessions for one namespace on this node is reached")
+            return Response(429, _TEXT, b"the limit of logs and sessions for one namespace on this node is reached")
         TENANT.set(tenant_of(request.path, request.query))
         return await self._handlers.handle(request.method, request.path, query)
 
-    async def _send(self, call: Any, answer: Whole | Chunks | Upgrade) -> None:
+    async def _send(self, call: Any, answer: Response | Chunks | Upgrade) -> None:
         match answer:
-            case Whole(code, content_type, body):
+            case Response(code, content_type, body):
                 call.respond(code, content_type, body)
             case Upgrade(url):
                 call.proxy(url)
@@ -95,7 +95,7 @@ class Bridge:
         await self._tasks.close()
 
 
-def written(path: Path) -> int:
+def _mtime_ns(path: Path) -> int:
     """Returns 0 if the file cannot be read."""
     try:
         return path.stat().st_mtime_ns
@@ -143,10 +143,10 @@ class NodeApi:
 
     async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
         """Reload the certificate whenever its file changes."""
-        shown = written(certificate)
+        shown = _mtime_ns(certificate)
         while True:
             await asyncio.sleep(CERTIFICATE_CHECK_SECONDS)
-            if (now := written(certificate)) == shown:
+            if (now := _mtime_ns(certificate)) == shown:
                 continue
             try:
                 reload()

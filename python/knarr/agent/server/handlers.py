@@ -3,12 +3,12 @@ sockets or TLS.
 
 | path | answer |
 | --- | --- |
-| /healthz, /configz, /pods, /runningpods, /stats/summary | Whole |
-| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Whole, in Prometheus' text format |
+| /healthz, /configz, /pods, /runningpods, /stats/summary | Response |
+| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Response, in Prometheus' text format |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
-| /logs/PATH | Whole for a directory of the host's /var/log, Chunks for a file |
+| /logs/PATH | Response for a directory of the host's /var/log, Chunks for a file |
 | /logSearch | Chunks: lines of the log store, as JSON |
-| /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
+| /volumes/NAME/remove | Response: removes the folder of a released `local-path` volume (POST) |
 | /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
@@ -37,7 +37,7 @@ from ..local_volumes import LocalVolumes
 from ..log_store.search import CONTENT_TYPE, TooManySearches
 from ..node.machine import Machine, read_cpu_ns
 from ..pods.container_start import log_path
-from ..pods.podspec import AGENT, NodeFacts, cgroup, every_container
+from ..pods.podspec import AGENT_LABEL, NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
@@ -48,15 +48,15 @@ from .metrics import NodeUsage, PodUsage
 log = logging.getLogger(__name__)
 
 Query = Mapping[str, Sequence[str]]
-RELEASED = "released.knarr.dev/"
+RELEASED_PREFIX = "released.knarr.dev/"
 """The provisioner permits a volume's removal by annotating the Node with this prefix and the volume's name."""
 _ACCEPT_POST = ("attach", "exec", "portForward", "stats", "volumes")
-WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
+WAITING_MESSAGES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
 """These texts replace a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
 
 
 @dataclass(frozen=True)
-class Whole:
+class Response:
     code: int
     content_type: str
     body: bytes
@@ -120,7 +120,7 @@ class Handlers:
         self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
 
-    async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
+    async def handle(self, method: str, path: str, query: Query) -> Response | Chunks | Upgrade:
         """An invalid request gets an error response, and never raises."""
         parts = segments(path)
         # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
@@ -139,7 +139,7 @@ class Handlers:
         except RuntimeCallError as error:
             return _text(404 if error.not_found else 500, str(error))
 
-    async def _route(self, method: str, parts: list[str], query: Query) -> Whole | Chunks | Upgrade:
+    async def _route(self, method: str, parts: list[str], query: Query) -> Response | Chunks | Upgrade:
         match parts:
             case ["healthz"] | ["healthz", "ping"]:
                 self._health_checks += 1
@@ -175,7 +175,7 @@ class Handlers:
             case ["logs", *rest] if self._facts().real:
                 entry = await in_disk_thread(lambda: host_logs.open_entry(host_logs.DIRECTORY, rest))
                 if isinstance(entry, bytes):
-                    return Whole(200, "text/html; charset=utf-8", entry)
+                    return Response(200, "text/html; charset=utf-8", entry)
                 return Chunks("text/plain; charset=utf-8", host_logs.read(entry))
             case ["logSearch"] if self.search_logs is not None:
                 params = [(name, value) for name, values in query.items() for value in values]
@@ -193,7 +193,7 @@ class Handlers:
 
     async def _running_pods(self) -> list[dict[str, Any]]:
         """List the runtime's pods with their running containers, newest first."""
-        own = {AGENT: self._facts().instance}
+        own = {AGENT_LABEL: self._facts().instance}
         sandboxes = await self._runtime.sandboxes(own)
         running: dict[str, list[dict[str, Any]]] = {each.id: [] for each in sandboxes}
         for each in await self._runtime.containers(own):
@@ -219,14 +219,14 @@ class Handlers:
         pending = {view.pod["metadata"]["uid"]: view.volume_statistics() for view in self._pods()}
         return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
-    async def _remove_volume(self, name: str) -> Whole:
+    async def _remove_volume(self, name: str) -> Response:
         """The Node must have the provisioner's annotation, because many monitoring tools may use `nodes/proxy`."""
         volumes = self._volumes
         if "/" in name or "\0" in name or name in ("", ".", ".."):
             raise ValueError(f"not a volume name: {name}")
         try:
             metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
-            if RELEASED + name in (metadata.get("annotations") or {}):
+            if RELEASED_PREFIX + name in (metadata.get("annotations") or {}):
                 await in_disk_thread(lambda: volumes.remove(name))
             elif await in_disk_thread(lambda: bool(volumes.record(name) or volumes.copies(name))):
                 return _text(403, f"volume {name} has not been released")
@@ -235,11 +235,11 @@ class Handlers:
         return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 
     def _pod(self, namespace: str, name: str, uid: str = "") -> PodView:
-        def is_meant(view: PodView) -> bool:
+        def matches(view: PodView) -> bool:
             metadata = view.pod["metadata"]
             return (metadata["namespace"], metadata["name"]) == (namespace, name) and uid in ("", metadata["uid"])
 
-        found = [view for view in self._pods() if is_meant(view)]
+        found = [view for view in self._pods() if matches(view)]
         if not found:
             raise LookupError("pod does not exist")
         # A deleted pod may still be terminating when a newer one has its name.
@@ -261,7 +261,7 @@ class Handlers:
         if not found:
             reason = ((_status(view.pod, name).get("state") or {}).get("waiting") or {}).get("reason")
             reason = str(reason or "ContainerCreating")
-            raise ValueError(f"{where} is waiting to start: {WAITING.get(reason, reason)}")
+            raise ValueError(f"{where} is waiting to start: {WAITING_MESSAGES.get(reason, reason)}")
         return max(found, key=lambda c: (c.attempt, c.created_at))
 
     def _logs(self, view: PodView, name: str, query: Query) -> Chunks:
@@ -364,7 +364,7 @@ def _add_cgroup_counters(cgroups: Cgroups, pods: list[PodUsage], details: bool) 
     return [
         replace(
             pod,
-            accounts={c.id: cgroups.accounts(f"{pod.cgroup}/{c.id}") for c, _ in pod.containers},
+            counters={c.id: cgroups.counters(f"{pod.cgroup}/{c.id}") for c, _ in pod.containers},
             interfaces=()
             if pod.pod["spec"].get("hostNetwork") or not pod.sandbox
             else cgroups.interfaces(f"{pod.cgroup}/{pod.sandbox}"),
@@ -380,17 +380,17 @@ def _status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     return next((entry for field in lists for entry in status.get(field) or () if entry["name"] == name), {})
 
 
-def _text(code: int, text: str) -> Whole:
-    return Whole(code, "text/plain; charset=utf-8", text.encode())
+def _text(code: int, text: str) -> Response:
+    return Response(code, "text/plain; charset=utf-8", text.encode())
 
 
-def _json(value: Any) -> Whole:
-    return Whole(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
+def _json(value: Any) -> Response:
+    return Response(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
 
 
-def _pod_list(items: Sequence[Mapping[str, Any]]) -> Whole:
+def _pod_list(items: Sequence[Mapping[str, Any]]) -> Response:
     return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
 
 
-def _metrics(text: str) -> Whole:
-    return Whole(200, prometheus.CONTENT_TYPE, text.encode())
+def _metrics(text: str) -> Response:
+    return Response(200, prometheus.CONTENT_TYPE, text.encode())

@@ -143,7 +143,7 @@ def last_lines(path: Path, lines: int) -> list[bytes]:
         return [parsed[1] for line in file if (parsed := parse_line(line)) is not None]
 
 
-class _Cut:
+class _LineFilter:
     """Filters and formats lines for the response: times, since, limit."""
 
     def __init__(self, options: LogOptions) -> None:
@@ -192,7 +192,7 @@ async def read(
     path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]], readers: Readers | None = None
 ) -> AsyncIterator[bytes]:
     """The chunks of the response. running(): whether the container is still writing. Raises FileNotFoundError."""
-    cut, readers = _Cut(options), readers or Readers()
+    cut, readers = _LineFilter(options), readers or Readers()
     file: BinaryIO = path.open("rb")
     readers.count += 1
     try:
@@ -216,7 +216,7 @@ async def read(
             if not alive:
                 return
             idle += 1
-            replaced = _replaced(path, file)
+            replaced = _open_if_rotated(path, file)
             if replaced is not None:
                 file.close()
                 file, cut.rest = replaced, b""
@@ -227,7 +227,7 @@ async def read(
         file.close()
 
 
-def _replaced(path: Path, file: BinaryIO) -> BinaryIO | None:
+def _open_if_rotated(path: Path, file: BinaryIO) -> BinaryIO | None:
     """The file that has this name now, if it is a different one (after a rotation)."""
     try:
         if os.stat(path).st_ino == os.fstat(file.fileno()).st_ino:
@@ -237,7 +237,7 @@ def _replaced(path: Path, file: BinaryIO) -> BinaryIO | None:
         return None
 
 
-def is_due(path: Path, max_bytes: int, now: float) -> bool:
+def needs_rotation(path: Path, max_bytes: int, now: float) -> bool:
     """Whether the log is full, and the runtime has finished the previous file, which a rotation compresses."""
     renamed = (each for each in path.parent.glob(f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
     return path.stat().st_size >= max_bytes and all(abs(now - f.stat().st_ctime) >= SETTLE_SECONDS for f in renamed)

@@ -13,7 +13,7 @@ from typing import Any, Literal
 from knarr.kits.prometheus import Family, Labels, Sample, gauge
 from knarr.kits.text.quantity import amount, milli, whole
 
-from ..host.cgroups import Accounts, Interface
+from ..host.cgroups import CgroupCounters, Interface
 from ..host.disk_io import DiskIo
 from ..pods.observed import timestamp
 from ..pods.podspec import every_container
@@ -35,7 +35,7 @@ class PodUsage:
     containers: Sequence[tuple[Container, ContainerStats]]
     sandbox: str = ""  # its id
     cgroup: str = ""
-    accounts: Mapping[str, Accounts] = field(default_factory=dict)  # by container id
+    counters: Mapping[str, CgroupCounters] = field(default_factory=dict)  # by container id
     interfaces: Sequence[Interface] = ()  # Pods in the host's network have none.
     volumes: Sequence[Mapping[str, Any]] = ()  # entries of the stats summary
     sandbox_image: str = ""
@@ -159,7 +159,7 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
             start = container.started_at / 1e9
             add("container_start_time_seconds", "gauge", "Start time, seconds since 1970", labels, start, at)
             add("container_last_seen", "gauge", "Last time a container was seen", labels, at / 1e9, at)
-            if (accounts := pod.accounts.get(container.id)) is not None:
+            if (accounts := pod.counters.get(container.id)) is not None:
                 add("container_memory_usage_bytes", "gauge", "Memory in use with caches", labels, accounts.memory, at)
                 add("container_memory_cache", "gauge", "Bytes of page cache memory", labels, accounts.cache, at)
                 periods, cut = accounts.periods, accounts.throttled_periods
@@ -256,7 +256,7 @@ def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
 
 def _pod_summary(pod: PodUsage) -> dict[str, Any]:
     metadata, at = pod.pod["metadata"], timestamp(pod.at)
-    told: dict[str, Any] = {
+    entry: dict[str, Any] = {
         "podRef": {k: metadata[k] for k in ("name", "namespace", "uid")},
         "startTime": (pod.pod.get("status") or {}).get("startTime"),
         "containers": [_container_summary(c, s) for c, s in pod.containers],
@@ -265,7 +265,7 @@ def _pod_summary(pod: PodUsage) -> dict[str, Any]:
         "ephemeral-storage": {"time": at, "usedBytes": sum(s.writable for _, s in pod.containers)},
     }
     if pod.volumes:
-        told["volume"] = [{"time": at, **volume} for volume in pod.volumes]
+        entry["volume"] = [{"time": at, **volume} for volume in pod.volumes]
     if pod.interfaces:
         counted = [
             {
@@ -277,8 +277,8 @@ def _pod_summary(pod: PodUsage) -> dict[str, Any]:
             }
             for i in pod.interfaces
         ]
-        told["network"] = {"time": at, **counted[0], "interfaces": counted}
-    return told
+        entry["network"] = {"time": at, **counted[0], "interfaces": counted}
+    return entry
 
 
 def _container_summary(container: Container, stats: ContainerStats) -> dict[str, Any]:

@@ -25,7 +25,7 @@ from . import measure, nested, propagation, subpath
 from .base import Budget, Context, File, Token, TokenSource, Volume
 from .claim import Claim
 from .csi.volume import CsiVolume
-from .disk_queue import WRITERS, DiskQueue, in_disk_thread
+from .disk_queue import WRITE_THREADS, DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
 from .errors import VolumeError
 from .files import PLUGINS, FilesVolume
@@ -54,7 +54,7 @@ class MountLost(ConfigError):
     """The source of a volume has gone since its setup. The message is that of a FailedMount event."""
 
 
-def make(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
+def create_volume(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
     """Raises VolumeError for an unsupported volume type."""
     name = volume["name"]
     for kind in PLUGINS:
@@ -77,7 +77,7 @@ def make(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
     raise VolumeError(f"no volume plugin matched: {', '.join(k for k in volume if k != 'name')}")
 
 
-def unused(pod: Mapping[str, Any]) -> set[str]:
+def unused_volumes(pod: Mapping[str, Any]) -> set[str]:
     """The volumes that no container mounts, and whose sources therefore need not exist. Claims are always needed: the
     scheduler requires them too."""
     mounted = {mount["name"] for container in every_container(pod) for mount in container.get("volumeMounts") or ()}
@@ -91,17 +91,17 @@ class PodVolumes:
 
     def __init__(self, context: Context, pools: Pools | None = None) -> None:
         self._context, self._pools = context, pools or Pools()
-        self._propagated = propagation.requested(context.pod)
+        self._propagated = propagation.propagated_volumes(context.pod)
         self._volumes: dict[str, Volume | FilesVolume] = {}
         self._ready: set[str] = set()
         self.disk = DiskQueue()
 
     def update(self, context: Context) -> None:
         """Set a new revision of the same pod. The next setup checks the volumes again."""
-        self._context, self._propagated = context, propagation.requested(context.pod)
+        self._context, self._propagated = context, propagation.propagated_volumes(context.pod)
         for volume in context.pod["spec"].get("volumes") or ():
             if isinstance(self._volumes.get(volume["name"]), FilesVolume):
-                self._volumes[volume["name"]] = make(volume, context)
+                self._volumes[volume["name"]] = create_volume(volume, context)
 
     async def setup(self, skip: Collection[str] = ()) -> dict[str, str]:
         """Create or refresh the volumes concurrently, except those named in `skip`. Returns error messages by volume
@@ -111,12 +111,12 @@ class PodVolumes:
         async with budget.computing():
             reserved = nested.directories(self._context.pod)
 
-        async def one(volume: Mapping[str, Any]) -> str | None:
+        async def set_up(volume: Mapping[str, Any]) -> str | None:
             name = volume["name"]
             try:
                 with measure.operation("volume_mount", lambda: [self._plugin(volume)]):
                     if name not in self._volumes:
-                        self._volumes[name] = make(volume, self._context)
+                        self._volumes[name] = create_volume(volume, self._context)
                     made = self._volumes[name]
                     if isinstance(made, FilesVolume):
                         is_account = name.startswith(ACCOUNT_VOLUME_PREFIX)
@@ -132,7 +132,7 @@ class PodVolumes:
             self._ready.add(name)
             return None
 
-        results = await asyncio.gather(*(one(volume) for volume in spec))
+        results = await asyncio.gather(*(set_up(volume) for volume in spec))
         return {v["name"]: error for v, error in zip(spec, results, strict=True) if error is not None}
 
     async def _write(self, name: str, volume: FilesVolume, reserved: Collection[nested.Parts], budget: Budget) -> None:
@@ -144,7 +144,7 @@ class PodVolumes:
             share = f"at most {pool.share >> 20} MiB"
             raise VolumeError(f"the namespace has used up its share of this node's files from API objects ({share})")
         if self._context.files:
-            await self.disk.run(partial(volume.write, files, reserved), WRITERS)
+            await self.disk.run(partial(volume.write, files, reserved), WRITE_THREADS)
 
     def _holder(self, name: str) -> tuple[str, tuple[Path, str]]:
         return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
@@ -276,7 +276,7 @@ class PodVolumes:
         if not context.mounts or isinstance(volume, HostPath) or name not in self._propagated:
             return volume.path
         try:
-            return propagation.shared(volume.path, context.pod_dir / "volume-shared" / name)
+            return propagation.ensure_shared_mount(volume.path, context.pod_dir / "volume-shared" / name)
         except OSError as error:
             raise ConfigError(f'cannot prepare mount propagation for volume "{name}": {error}') from None
 

@@ -47,8 +47,8 @@ def write(folder: Path, payload: Mapping[str, File], prepare: Callable[[Path], N
     """
     check_paths(payload)
     files = {PurePosixPath(path): file for path, file in payload.items()}
-    version = _current(folder)
-    changed = not version or not _same(folder / version, files)
+    version = _current_version(folder)
+    changed = not version or not _has_contents(folder / version, files)
     if changed:
         version = _publish(folder, files, prepare)
     _link(folder, files)
@@ -58,7 +58,7 @@ def write(folder: Path, payload: Mapping[str, File], prepare: Callable[[Path], N
     return changed
 
 
-def _current(folder: Path) -> str:
+def _current_version(folder: Path) -> str:
     """The name of the visible version, or "" if `..data` is not a link to one."""
     try:
         name = os.readlink(folder / DATA)
@@ -67,7 +67,7 @@ def _current(folder: Path) -> str:
     return name if name.startswith("..") and name != ".." and "/" not in name else ""
 
 
-def _same(version: Path, files: Mapping[PurePosixPath, File]) -> bool:
+def _has_contents(version: Path, files: Mapping[PurePosixPath, File]) -> bool:
     try:
         for path, file in files.items():
             with tree.directory(version, path.parent.parts) as parent, tree.open_file(path.name, parent) as found:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
@@ -69,7 +69,7 @@ class Token(NamedTuple):
 TokenSource = Callable[[str, int], Awaitable[Token]]
 """(audience, expiration seconds) -> token of the pod's service account. Raises VolumeError."""
 
-ClaimedVolume = Callable[[str], Awaitable[Mapping[str, Any]]]
+VolumeLookup = Callable[[str], Awaitable[Mapping[str, Any]]]
 """Name of a claim -> its PersistentVolume. Raises VolumeError."""
 
 
@@ -86,7 +86,7 @@ class Context:
     pod_dir: Path
     sources: Callable[[], Sources]
     token: TokenSource
-    volume_of: ClaimedVolume = _no_volume
+    volume_of: VolumeLookup = _no_volume
     volumes_dir: Path | None = None  # It replaces `local`, and is directly in the data directory.
     mounts: bool = True  # whether this process may mount
     files: bool = True  # whether files are needed at all
@@ -95,6 +95,7 @@ class Context:
     inform: Callable[[str, str], None] = lambda _reason, _message: None
     csi: CsiManager | None = None
     local: LocalVolumes | None = None  # the node's `local-path` volumes
+    _: KW_ONLY
 
     @property
     def fs_group(self) -> int | None:

@@ -20,9 +20,9 @@ from .errors import VolumeError
 from .host_path import HostPath
 from .measure import FilesystemUsage
 from .nfs import Nfs
-from .ownership import own_persistent
+from .ownership import apply_fs_group_once
 
-NO_SOURCES = ("capacity", "claimRef", "nodeAffinity")
+NON_SOURCE_FIELDS = ("capacity", "claimRef", "nodeAffinity")
 """Fields of a volume's spec that are maps but do not specify its type."""
 OPTIONS_ANNOTATION = "volume.beta.kubernetes.io/mount-options"
 GROUP_ANNOTATION = "pv.beta.kubernetes.io/gid"
@@ -88,7 +88,7 @@ class Claim:
             self.managed = not self.read_only
             self._setup_local()
         else:
-            kinds = [key for key, value in spec.items() if isinstance(value, dict) and key not in NO_SOURCES]
+            kinds = [key for key, value in spec.items() if isinstance(value, dict) and key not in NON_SOURCE_FIELDS]
             raise VolumeError(f"no volume plugin matched: {', '.join(kinds)}")
         self._ready = True
 
@@ -157,10 +157,10 @@ class Claim:
         """Links such as those in /dev/disk/by-id are followed each time, because a disk may return under a new name."""
         path = Path(self.source["local"]["path"])
         if not path.is_block_device():
-            raise self._unfit(path, "is not a block device" if path.exists() else "does not exist")
+            raise self._path_error(path, "is not a block device" if path.exists() else "does not exist")
         self.path = path.resolve()
 
-    def _unfit(self, path: Path, problem: str) -> VolumeError:
+    def _path_error(self, path: Path, problem: str) -> VolumeError:
         return VolumeError(f'local volume "{self._volume["metadata"]["name"]}": path "{path}" {problem}')
 
     def _find_local(self, was_created: bool) -> None:
@@ -173,9 +173,9 @@ class Claim:
         if local is not None and (is_provisioned or local.owns(path)):
             path = local.open(path, Record.of(self.source), was_created or CREATED_ANNOTATION in annotations)
         elif path.is_block_device():
-            raise self._unfit(path, "is a block device: mount it and name the directory, or use volumeMode Block")
+            raise self._path_error(path, "is a block device: mount it and name the directory, or use volumeMode Block")
         elif not path.is_dir():
-            raise self._unfit(path, "is not a directory" if path.exists() else "does not exist")
+            raise self._path_error(path, "is not a directory" if path.exists() else "does not exist")
         self.path = path
 
     def _setup_local(self) -> None:
@@ -184,7 +184,7 @@ class Claim:
         self._find_local(was_created=_has_run(context.pod.get("status") or {}))
         if self.read_only or self._in_use:
             return  # a reader or a second pod, such as a backup, must not change the files of a running database
-        own_persistent(self.path.resolve(), context)
+        apply_fs_group_once(self.path.resolve(), context)
 
     def renew_at(self) -> float:
         return math.inf if self._remote is None else self._remote.renew_at()

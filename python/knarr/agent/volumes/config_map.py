@@ -22,10 +22,10 @@ def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budg
             return {}
         raise VolumeError(f'configmap "{name}" not found')
     texts, encoded = found.get("data") or {}, found.get("binaryData") or {}
-    return choose(texts, encoded, source, default_mode, budget, "configmap references non-existent config key")
+    return select_files(texts, encoded, source, default_mode, budget, "configmap references non-existent config key")
 
 
-def choose(
+def select_files(
     texts: Mapping[str, str],
     encoded: Mapping[str, str],
     source: Mapping[str, Any],

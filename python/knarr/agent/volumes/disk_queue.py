@@ -11,13 +11,13 @@ from ..pools import threads
 
 T = TypeVar("T")
 
-WAITERS = threads(128, "volumes")
+BLOCKING_THREADS = threads(128, "volumes")
 """These threads run calls that may hang, as on NFS. A share has one for each pod of a full node."""
-WRITERS, SCANNERS = threads(2, "volume-files"), threads(2, "disk-usage")
+WRITE_THREADS, SCAN_THREADS = threads(2, "volume-files"), threads(2, "disk-usage")
 """These threads write API volumes and measure directories. They are few, because they compete for the GIL."""
 
 
-def in_disk_thread(work: Callable[[], T], pool: Executor = WAITERS) -> asyncio.Future[T]:
+def in_disk_thread(work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> asyncio.Future[T]:
     """Run a blocking call whose duration depends on what a pod has written."""
     return asyncio.get_running_loop().run_in_executor(pool, work)
 
@@ -29,7 +29,7 @@ class DiskQueue:
     def __init__(self) -> None:
         self._turn = asyncio.Lock()
 
-    async def run(self, work: Callable[[], T], pool: Executor = WAITERS) -> T:
+    async def run(self, work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> T:
         await self._turn.acquire()
         running = in_disk_thread(work, pool)
         running.add_done_callback(lambda _: self._turn.release())

@@ -13,7 +13,7 @@ from ..host import mounts
 from ..pods.resources import pod_limits
 from .base import Budget, Context
 from .errors import VolumeError
-from .ownership import own
+from .ownership import apply_fs_group
 
 
 class EmptyDir:
@@ -44,7 +44,7 @@ class EmptyDir:
             mounts.mount_tmpfs(self.path, *([f"size={self._size_bytes}"] if self._size_bytes else []))
         # A tmpfs has the sticky bit from the start, and kubelet keeps it.
         self.path.chmod(0o1777 if in_memory else 0o777)
-        own(self.path, self._context.fs_group, read_only=False)
+        apply_fs_group(self.path, self._context.fs_group, read_only=False)
 
     def _size(self) -> int:
         """The size of a tmpfs in bytes: the smallest of its own limit, the pod's and the node's memory; 0: the kernel's

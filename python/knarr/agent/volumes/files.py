@@ -12,7 +12,7 @@ from typing import Any
 from ..host import mounts
 from . import atomic, config_map, downward_api, nested, projected, secret
 from .base import Budget, Context, File
-from .ownership import own
+from .ownership import apply_fs_group
 
 PLUGINS = {"configMap": "configmap", "secret": "secret", "downwardAPI": "downward-api", "projected": "projected"}
 MODE = 0o644
@@ -41,7 +41,7 @@ class FilesVolume:
         """reserved: the directories that lead to nested mounts. Blocks. Raises VolumeError, OSError."""
         self._make()
         nested.reserve_directories(self.path, reserved)
-        atomic.write(self.path, files, lambda version: own(version, self._context.fs_group, read_only=True))
+        atomic.write(self.path, files, lambda version: apply_fs_group(version, self._context.fs_group, read_only=True))
 
     def has_files(self) -> bool:
         return os.path.lexists(self.path / atomic.DATA)
@@ -58,7 +58,7 @@ class FilesVolume:
             mounts.mount_tmpfs(self.path, "mode=0755")
         # kubelet has a tmpfs for all but ConfigMaps, and that has the sticky bit.
         self.path.chmod(0o777 if self._kind == "configMap" else 0o1777)
-        own(self.path, self._context.fs_group, read_only=True)
+        apply_fs_group(self.path, self._context.fs_group, read_only=True)
 
     async def _payload(self, mode: int, budget: Budget) -> tuple[dict[str, File], float]:
         if self._kind == "projected":

@@ -32,7 +32,7 @@ async def payload(
                 seconds = int(one.get("expirationSeconds") or TOKEN_SECONDS)
                 token = await context.token(one.get("audience") or "", seconds)
                 renew_at = min(renew_at, token.renew_at)
-                user = only_user(context.pod)
+                user = common_user(context.pod)
                 private = user is not None or context.fs_group is not None
                 files[one["path"]] = File(token.value.encode(), 0o600 if private else default_mode, user)
             else:
@@ -57,7 +57,7 @@ def _files(
     raise VolumeError(f"unsupported projection source: {', '.join(part) or 'none'}")
 
 
-def only_user(pod: Mapping[str, Any]) -> int | None:
+def common_user(pod: Mapping[str, Any]) -> int | None:
     """The user that all containers run as, if there is exactly one. It then owns the token, which nobody else can
     read."""
     shared = (pod["spec"].get("securityContext") or {}).get("runAsUser")

@@ -14,7 +14,7 @@ from ..host import mounts
 from ..pods.podspec import every_container
 
 
-def requested(pod: Mapping[str, Any]) -> set[str]:
+def propagated_volumes(pod: Mapping[str, Any]) -> set[str]:
     """Return the names of the volumes that need mount propagation."""
     return {
         mount["name"]
@@ -24,7 +24,7 @@ def requested(pod: Mapping[str, Any]) -> set[str]:
     }
 
 
-def shared(volume: Path, place: Path) -> Path:
+def ensure_shared_mount(volume: Path, place: Path) -> Path:
     """The volume on a shared mount: itself, or a bind mount at `place`. Repeating it is harmless. Raises OSError."""
     if not mounts.is_mount_point(place):
         if not volume.is_dir() or mounts.is_shared(volume):

@@ -7,7 +7,7 @@ from typing import Any
 
 from ..pods.env import Sources
 from .base import Budget, File
-from .config_map import choose
+from .config_map import select_files
 from .errors import VolumeError
 
 
@@ -20,4 +20,4 @@ def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budg
         if optional:
             return {}
         raise VolumeError(f'secret "{name}" not found')
-    return choose({}, found.get("data") or {}, source, default_mode, budget, "references non-existent secret key")
+    return select_files({}, found.get("data") or {}, source, default_mode, budget, "references non-existent secret key")

@@ -33,7 +33,7 @@ from .. import (
 KIND, FACTS, ANNOTATIONS = "knarr.dev/docker-kind", "knarr.dev/docker-facts", "knarr.dev/docker-annotations"
 """Every container of this runtime has these labels. KIND is `sandbox` or `container`, and the others are JSON."""
 SANDBOX, CONTAINER = "sandbox", "container"
-OWN = (KIND, FACTS, ANNOTATIONS)
+OWN_LABELS = (KIND, FACTS, ANNOTATIONS)
 SANDBOX_OOM_SCORE = -998
 PROPAGATION = {"None": "rprivate", "HostToContainer": "rslave", "Bidirectional": "rshared"}
 STATES = {
@@ -52,11 +52,11 @@ def sandbox_name(spec: SandboxSpec) -> str:
     return f"k8s_POD_{spec.name}_{spec.namespace}_{spec.uid}_{spec.attempt}"
 
 
-def container_name(spec: ContainerSpec, box: SandboxSpec) -> str:
-    return f"k8s_{spec.name}_{box.name}_{box.namespace}_{box.uid}_{spec.attempt}"
+def container_name(spec: ContainerSpec, sandbox_spec: SandboxSpec) -> str:
+    return f"k8s_{spec.name}_{sandbox_spec.name}_{sandbox_spec.namespace}_{sandbox_spec.uid}_{spec.attempt}"
 
 
-def parent_for(driver: CgroupDriver, path: str) -> str:
+def docker_cgroup_parent(driver: CgroupDriver, path: str) -> str:
     """Docker's CgroupParent for a pod's cgroup. With systemd it is the name of a slice. Pods that an earlier release
     started have no slice, and stay in Docker's default one."""
     if driver == "cgroupfs":
@@ -68,7 +68,7 @@ def parent_for(driver: CgroupDriver, path: str) -> str:
 class Machine:
     """The settings of this machine that requests need."""
 
-    oom_score_least: int = -1000  # A lower score is not permitted.
+    oom_score_min: int = -1000  # A lower score is not permitted.
     log_bytes: int = 10 << 20  # the size at which Docker rotates a log
     log_files: int = 5  # how many files of a log Docker keeps
 
@@ -89,7 +89,7 @@ def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine:
             "CgroupParent": cgroup_parent,
             "Runtime": spec.runtime_handler,
             "Sysctls": dict(spec.sysctls),
-            "OomScoreAdj": max(SANDBOX_OOM_SCORE, machine.oom_score_least),
+            "OomScoreAdj": max(SANDBOX_OOM_SCORE, machine.oom_score_min),
             "CpuShares": 2,
             "SecurityOpt": _selinux(spec.security),
             "LogConfig": {"Type": "none"},
@@ -98,7 +98,7 @@ def sandbox_document(spec: SandboxSpec, image: str, cgroup_parent: str, machine:
 
 
 def container_document(
-    sandbox_id: str, spec: ContainerSpec, box: SandboxSpec, cgroup_parent: str, machine: Machine
+    sandbox_id: str, spec: ContainerSpec, sandbox_spec: SandboxSpec, cgroup_parent: str, machine: Machine
 ) -> Document:
     """The request that creates a container. Raises RuntimeCallError for what Docker cannot do."""
     security, shared = spec.security, spec.namespaces
@@ -111,7 +111,7 @@ def container_document(
         "attempt": spec.attempt,
         "sandbox": sandbox_id,
         "image": spec.image_name or spec.image,
-        "log": f"{box.log_directory}/{spec.log_path}" if spec.log_path else "",
+        "log": f"{sandbox_spec.log_directory}/{spec.log_path}" if spec.log_path else "",
         "unified": dict(spec.limits.unified),
     }
     pid = "host" if shared.host_pid else f"container:{sandbox_id}" if shared.share_process else ""
@@ -133,7 +133,7 @@ def container_document(
             "PidMode": f"container:{shared.target}" if shared.target else pid,
             "UTSMode": "host" if shared.host_network else "",
             "CgroupParent": cgroup_parent,
-            "Runtime": box.runtime_handler,
+            "Runtime": sandbox_spec.runtime_handler,
             "Privileged": security.privileged,
             "ReadonlyRootfs": security.readonly_rootfs,
             "CapAdd": list(security.add_capabilities),
@@ -153,12 +153,12 @@ def container_document(
                 for mount in spec.mounts
                 if not mount.selinux_relabel
             ],
-            "Binds": [_relabeled(mount) for mount in spec.mounts if mount.selinux_relabel],
+            "Binds": [_bind_with_relabel(mount) for mount in spec.mounts if mount.selinux_relabel],
             "Devices": [
                 {"PathOnHost": d.host_path, "PathInContainer": d.container_path, "CgroupPermissions": d.permissions}
                 for d in spec.all_devices
             ],
-            "OomScoreAdj": max(spec.limits.oom_score_adj, machine.oom_score_least),
+            "OomScoreAdj": max(spec.limits.oom_score_adj, machine.oom_score_min),
             "LogConfig": {
                 "Type": "json-file",
                 "Config": {"max-size": str(machine.log_bytes), "max-file": str(machine.log_files)},
@@ -209,7 +209,7 @@ def _selinux(security: Security) -> list[str]:
     return [f"label={part}:{value}" for part, value in parts.items() if value]
 
 
-def _relabeled(mount: Mount) -> str:
+def _bind_with_relabel(mount: Mount) -> str:
     """Only Docker's older notation for mounts can ask for an SELinux label. Raises RuntimeCallError."""
     if ":" in mount.host_path + mount.container_path:
         raise RuntimeCallError(f"Docker cannot relabel the mount {mount.container_path}: its paths contain a colon")
@@ -233,12 +233,12 @@ def sandbox(id_: str, labels: Mapping[str, str], running: bool, created_at: int,
         ready=running,
         created_at=created_at,
         ips=ips,
-        labels=_given(labels),
+        labels=_user_labels(labels),
         annotations=json.loads(labels[ANNOTATIONS]),
     )
 
 
-def listed(entry: Document) -> Container:
+def container_from_list(entry: Document) -> Container:
     """A container of a list, which has no details."""
     labels = entry["Labels"]
     facts = facts_of(labels)
@@ -251,7 +251,7 @@ def listed(entry: Document) -> Container:
         created_at=entry["Created"] * 1_000_000_000,
         image=facts["image"],
         image_ref=entry["ImageID"],
-        labels=_given(labels),
+        labels=_user_labels(labels),
         annotations=json.loads(labels[ANNOTATIONS]),
     )
 
@@ -275,7 +275,7 @@ def container(found: Document, image_ref: str) -> Container:
         created_at=nanoseconds(found["Created"]),
         image=facts["image"],
         image_ref=image_ref,
-        labels=_given(labels),
+        labels=_user_labels(labels),
         annotations=json.loads(labels[ANNOTATIONS]),
         started_at=began,
         finished_at=ended if now is ContainerState.EXITED else 0,
@@ -308,5 +308,5 @@ def nanoseconds(text: str) -> int:
     return parse_nanoseconds(text)
 
 
-def _given(labels: Mapping[str, str]) -> dict[str, str]:
-    return {name: value for name, value in labels.items() if name not in OWN}
+def _user_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    return {name: value for name, value in labels.items() if name not in OWN_LABELS}

@@ -70,7 +70,7 @@ class Engine:
         given: dict[str, Any] = {"data": body} if isinstance(body, AsyncIterator) else {"json": body}
         if body is None:
             given = {}
-        url = f"http://docker{await self._prefix(path)}{path}{_query(query)}"
+        url = f"http://docker{await self._version_prefix(path)}{path}{_query(query)}"
         limit = aiohttp.ClientTimeout(total=timeout_seconds, sock_read=stall_seconds)
         try:
             from yarl import URL
@@ -78,7 +78,7 @@ class Engine:
             made = URL(url, encoded=True)
             async with self._session.request(method, made, headers=headers, timeout=limit, **given) as answer:
                 if answer.status >= 400:
-                    raise refused(answer.status, await answer.read())
+                    raise error_from_response(answer.status, await answer.read())
                 async for piece in answer.content.iter_any():
                     yield piece
         except TimeoutError:
@@ -132,7 +132,7 @@ class Engine:
         """A call whose connection carries the streams of a process afterwards."""
         data = b"" if body is None else json.dumps(body).encode()
         head = (
-            f"POST {await self._prefix(path)}{path}{_query(query)} HTTP/1.1\r\nHost: docker\r\n"
+            f"POST {await self._version_prefix(path)}{path}{_query(query)} HTTP/1.1\r\nHost: docker\r\n"
             "Connection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json\r\n"
             f"Content-Length: {len(data)}\r\n\r\n"
         )
@@ -147,7 +147,7 @@ class Engine:
             code = int(answer.split()[1])
             if code >= 400:
                 size = re.search(r"(?i)\r\ncontent-length: *(\d+)", answer)
-                raise refused(code, await reader.readexactly(int(size[1]) if size else 0))
+                raise error_from_response(code, await reader.readexactly(int(size[1]) if size else 0))
         except TimeoutError:
             writer.close()
             raise RuntimeCallError(f"Docker did not answer POST {path} in time", timed_out=True) from None
@@ -159,15 +159,15 @@ class Engine:
             raise
         return Connection(reader, writer)
 
-    async def _prefix(self, path: str) -> str:
+    async def _version_prefix(self, path: str) -> str:
         """Return the version prefix for a path. An Engine that is too old gets a clear error here."""
         if path == "/version":
             return ""
         if not self._version:
             told = await self.call("GET", "/version")
-            if _numbers(told["ApiVersion"]) < API:
+            if _parse_version(told["ApiVersion"]) < API:
                 raise RuntimeCallError(f"Docker {told['Version']} is too old: 20.10 or later is needed")
-            least = _numbers(told.get("MinAPIVersion") or "1.12")
+            least = _parse_version(told.get("MinAPIVersion") or "1.12")
             self._version = "/v{}.{}".format(*max(API, least))
         return self._version
 
@@ -206,7 +206,7 @@ class Connection:
         self._writer.close()
 
 
-def refused(code: int, body: bytes) -> RuntimeCallError:
+def error_from_response(code: int, body: bytes) -> RuntimeCallError:
     """The exception for a response that is an error."""
     try:
         message = str(json.loads(body)["message"])
@@ -225,5 +225,5 @@ def _query(query: Mapping[str, Any] | None) -> str:
     return f"?{urlencode(texts)}" if texts else ""
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split("."))

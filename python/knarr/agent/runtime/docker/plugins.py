@@ -39,7 +39,7 @@ class Plugins:
         """Connect a sandbox. namespace: the path of its network namespace. Raises RuntimeCallError."""
         record = {
             "network": self._network(),
-            "ports": [mapping(port) for port in spec.ports],
+            "ports": [port_mapping(port) for port in spec.ports],
             "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}",
         }
         # Write the record first, so that the plugins can clean up after any failure.
@@ -129,7 +129,7 @@ async def _execute(program: str, given: bytes, environment: Mapping[str, str]) -
     raise RuntimeCallError(f"CNI plugin {Path(program).name} failed: {said}")
 
 
-def mapping(port: PortMapping) -> dict[str, Any]:
+def port_mapping(port: PortMapping) -> dict[str, Any]:
     """A port of the host, for the plugin portmap."""
     return {
         "hostPort": port.host_port,

@@ -43,7 +43,7 @@ from . import convert
 from .convert import CONTAINER, KIND, SANDBOX, Machine
 from .engine import CALL_SECONDS, STDOUT, Connection, Engine, name_path
 from .plugins import Plugins
-from .streams import REFUSED, Process, Session, Streams, forward_ports, run_command
+from .streams import EXEC_FAILED_PREFIX, Process, Session, Streams, forward_ports, run_command
 from .unified import apply_unified
 
 log = logging.getLogger(__name__)
@@ -94,7 +94,7 @@ class DockerRuntime:
 
     async def run_sandbox(self, spec: SandboxSpec) -> str:
         await self._release_vanished()
-        parent = convert.parent_for(await self._cgroup_driver(), spec.cgroup_parent)
+        parent = convert.docker_cgroup_parent(await self._cgroup_driver(), spec.cgroup_parent)
         document = convert.sandbox_document(spec, self._pause, parent, self._machine)
         sandbox_id = await self._create(convert.sandbox_name(spec), document)
         try:
@@ -123,14 +123,18 @@ class DockerRuntime:
     async def stop_sandbox(self, sandbox_id: str) -> None:
         """Its containers end first: they use its network."""
         found = await self._inspect(sandbox_id, missing=True)
-        await asyncio.gather(*(self.stop_container(each["Id"], 0) for each in await self._members(sandbox_id)))
+        await asyncio.gather(
+            *(self.stop_container(each["Id"], 0) for each in await self._sandbox_containers(sandbox_id))
+        )
         pid = found["State"]["Pid"] if found is not None else 0
         await self._plugins.remove(sandbox_id, f"/proc/{pid}/ns/net" if pid else "")
-        await self._forgiving("POST", f"/containers/{sandbox_id}/kill")
+        await self._call_ignoring_gone("POST", f"/containers/{sandbox_id}/kill")
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
         await self.stop_sandbox(sandbox_id)
-        await asyncio.gather(*(self.remove_container(each["Id"]) for each in await self._members(sandbox_id)))
+        await asyncio.gather(
+            *(self.remove_container(each["Id"]) for each in await self._sandbox_containers(sandbox_id))
+        )
         await self.remove_container(sandbox_id)
 
     async def sandbox(self, sandbox_id: str) -> Sandbox:
@@ -145,7 +149,7 @@ class DockerRuntime:
             for each in await self._list(SANDBOX, labels)
         ]
 
-    async def _members(self, sandbox_id: str) -> list[Any]:
+    async def _sandbox_containers(self, sandbox_id: str) -> list[Any]:
         listed = await self._list(CONTAINER)
         return [each for each in listed if convert.facts_of(each["Labels"])["sandbox"] == sandbox_id]
 
@@ -154,9 +158,9 @@ class DockerRuntime:
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str:
         if not (await self.sandbox(sandbox_id)).ready:
             raise RuntimeCallError(f"sandbox {sandbox_id} is not running")
-        parent = convert.parent_for(await self._cgroup_driver(), sandbox.cgroup_parent)
+        parent = convert.docker_cgroup_parent(await self._cgroup_driver(), sandbox.cgroup_parent)
         document = convert.container_document(sandbox_id, spec, sandbox, parent, self._machine)
-        await asyncio.to_thread(_make_sources, spec)
+        await asyncio.to_thread(_create_mount_sources, spec)
         return await self._create(convert.container_name(spec, sandbox), document)
 
     async def start_container(self, container_id: str) -> None:
@@ -175,12 +179,12 @@ class DockerRuntime:
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None:
         limit = grace_seconds + CALL_SECONDS
-        await self._forgiving("POST", f"/containers/{container_id}/stop", {"t": str(grace_seconds)}, limit)
+        await self._call_ignoring_gone("POST", f"/containers/{container_id}/stop", {"t": str(grace_seconds)}, limit)
 
     async def remove_container(self, container_id: str) -> None:
         """Also removes the volumes that its image declares."""
         if await self._inspect(container_id, missing=True) is not None:
-            await self._forgiving("DELETE", f"/containers/{container_id}", {"v": "1", "force": "1"})
+            await self._call_ignoring_gone("DELETE", f"/containers/{container_id}", {"v": "1", "force": "1"})
         self._cpu.pop(container_id, None)
 
     async def container(self, container_id: str) -> Container:
@@ -191,7 +195,7 @@ class DockerRuntime:
         return convert.container(found, await self._reference(found["Image"]))
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
-        return [convert.listed(each) for each in await self._list(CONTAINER, labels)]
+        return [convert.container_from_list(each) for each in await self._list(CONTAINER, labels)]
 
     async def _list(self, kind: str, labels: Mapping[str, str] | None = None, size: bool = False) -> list[Any]:
         wanted = {KIND: kind, **(labels or {})}
@@ -231,7 +235,7 @@ class DockerRuntime:
     async def _cgroup_driver(self) -> CgroupDriver:
         return "systemd" if (await self._settings())["CgroupDriver"] == "systemd" else "cgroupfs"
 
-    async def _forgiving(
+    async def _call_ignoring_gone(
         self,
         method: str,
         path: str,
@@ -261,7 +265,7 @@ class DockerRuntime:
             raise RuntimeCallError(f"command timed out after {timeout_seconds}s", timed_out=True) from None
         finally:
             connection.close()
-        if stdout.startswith(REFUSED):
+        if stdout.startswith(EXEC_FAILED_PREFIX):
             raise RuntimeCallError(stdout.decode(errors="replace").strip())
         return ExecResult(await self._exec_code(exec_id), bytes(stdout), bytes(stderr))
 
@@ -295,10 +299,10 @@ class DockerRuntime:
         async def start() -> Process:
             attached = {"AttachStdin": stdin, "AttachStdout": stdout, "AttachStderr": stderr and not tty, "Tty": tty}
             exec_id, connection = await self._exec(container_id, command, attached)
-            return Process(connection, self._resizing(f"/exec/{exec_id}"), lambda: self._exec_code(exec_id))
+            return Process(connection, self._terminal_resizer(f"/exec/{exec_id}"), lambda: self._exec_code(exec_id))
 
         return await self._streams.url(
-            lambda client: run_command(client, _types(tty, stdin, stdout, stderr), tty, start)
+            lambda client: run_command(client, _stream_names(tty, stdin, stdout, stderr), tty, start)
         )
 
     async def attach_url(self, container_id: str, *, tty: bool, stdin: bool, stdout: bool, stderr: bool) -> str:
@@ -312,13 +316,13 @@ class DockerRuntime:
             async def code() -> int:
                 return 0  # An attached client does not get the container's exit code.
 
-            return Process(connection, self._resizing(f"/containers/{container_id}"), code)
+            return Process(connection, self._terminal_resizer(f"/containers/{container_id}"), code)
 
         return await self._streams.url(
-            lambda client: run_command(client, _types(tty, stdin, stdout, stderr), tty, start)
+            lambda client: run_command(client, _stream_names(tty, stdin, stdout, stderr), tty, start)
         )
 
-    def _resizing(self, path: str) -> Any:
+    def _terminal_resizer(self, path: str) -> Any:
         async def resize(width: int, height: int) -> None:
             await self._engine.call("POST", f"{path}/resize", {"w": str(width), "h": str(height)})
 
@@ -409,7 +413,7 @@ class DockerRuntime:
     async def pull_image(self, reference: str, auth: Mapping[str, str] | None, sandbox: SandboxSpec) -> str:
         before = await self.image(reference)
         try:
-            if not await self._from_mirror(reference):
+            if not await self._pull_from_mirror(reference):
                 await self._pull(reference, auth)
             found = await self.image(reference)
         except RuntimeCallError as error:
@@ -428,7 +432,7 @@ class DockerRuntime:
         query, headers = {"fromImage": reference}, {"X-Registry-Auth": login}
         await self._engine.complete("/images/create", query, None, headers, PULL_STALL_SECONDS)
 
-    async def _from_mirror(self, reference: str) -> bool:
+    async def _pull_from_mirror(self, reference: str) -> bool:
         """Docker's own mirrors are only for docker.io. So the image is pulled by its name there, and then renamed."""
         registry, _, path = full_name(reference).partition("/")
         if "@" in reference:  # Docker cannot give an image a name with a digest
@@ -472,7 +476,7 @@ class DockerRuntime:
         await self._engine.close()
 
 
-def _types(tty: bool, stdin: bool, stdout: bool, stderr: bool) -> set[str]:
+def _stream_names(tty: bool, stdin: bool, stdout: bool, stderr: bool) -> set[str]:
     """The streams that a client opens."""
     wanted = {"error": True, "stdin": stdin, "stdout": stdout, "stderr": stderr and not tty, "resize": tty}
     return {name for name, on in wanted.items() if on}
@@ -490,7 +494,7 @@ def _socket_in(pid: int) -> socket.socket:
     return made
 
 
-def _make_sources(spec: ContainerSpec) -> None:
+def _create_mount_sources(spec: ContainerSpec) -> None:
     """Create missing mount sources as directories, like a CRI runtime. Docker would reject them."""
     for mount in spec.mounts:
         if not os.path.lexists(mount.host_path):

@@ -28,11 +28,11 @@ URL_SECONDS = 60.0
 """How long a URL waits for its client."""
 OPEN_SECONDS = 30.0
 """How long a client may take to open the streams that it has asked for."""
-GOODBYE_SECONDS = 5.0
+CLOSE_SECONDS = 5.0
 BLOCK_BYTES = 32 << 10
-WAITING_MAX = 64
+BUFFERED_BLOCKS_MAX = 64
 """How many blocks of a stream are buffered before the client has to wait."""
-REFUSED = b"OCI runtime exec failed: "
+EXEC_FAILED_PREFIX = b"OCI runtime exec failed: "
 """The output begins with this if the command could not be started."""
 PROTOCOLS = ("v4.channel.k8s.io", "portforward.k8s.io")
 
@@ -42,7 +42,7 @@ class Stream:
 
     def __init__(self, session: Session, number: int, headers: dict[str, str]) -> None:
         self._session, self._number, self.headers = session, number, headers
-        self._received: asyncio.Queue[bytes] = asyncio.Queue(WAITING_MAX)
+        self._received: asyncio.Queue[bytes] = asyncio.Queue(BUFFERED_BLOCKS_MAX)
 
     async def read(self) -> bytes:
         return await self._received.get()
@@ -57,7 +57,7 @@ class Stream:
         self._session.spdy.finish(self._number)
         await self._session.flush()
 
-    async def take(self, data: bytes) -> None:
+    async def enqueue(self, data: bytes) -> None:
         await self._received.put(data)
 
 
@@ -80,7 +80,7 @@ class Session:
         try:
             while data := await self._reader.read(BLOCK_BYTES):
                 for kind, number, headers, payload in self.spdy.receive(data):
-                    await self._happened(kind, number, headers, payload)
+                    await self._handle_frame(kind, number, headers, payload)
                 await self.flush()
         except (OSError, ValueError) as error:
             log.info("a stream's connection ended", extra={"error": error})
@@ -90,13 +90,13 @@ class Session:
                 with contextlib.suppress(asyncio.QueueFull):  # nobody reads it any more
                     stream._received.put_nowait(b"")
 
-    async def _happened(self, kind: str, number: int, headers: dict[str, str], payload: bytes) -> None:
+    async def _handle_frame(self, kind: str, number: int, headers: dict[str, str], payload: bytes) -> None:
         if kind == "open":
             self._streams[number] = made = Stream(self, number, headers)
             self.spdy.accept(number)
             self.opened.put_nowait(made)
         elif (stream := self._streams.get(number)) is not None:
-            await stream.take(payload)  # b"" for the end
+            await stream.enqueue(payload)  # b"" for the end
             if kind != "data":
                 del self._streams[number]
 
@@ -127,9 +127,9 @@ class Streams:
         await self._tasks.close()
 
     async def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._tasks.spawn(self._answer(reader, writer), "client")
+        self._tasks.spawn(self._serve_connection(reader, writer), "client")
 
-    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _serve_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             async with asyncio.timeout(OPEN_SECONDS):
                 head = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
@@ -149,7 +149,7 @@ class Streams:
                 await asyncio.wait((reading, serving), return_when=asyncio.FIRST_COMPLETED)
                 # The client closes once it has read everything. If it has left early, the command gets the end of its
                 # input, and some time.
-                async with asyncio.timeout(GOODBYE_SECONDS):
+                async with asyncio.timeout(CLOSE_SECONDS):
                     await asyncio.gather(reading, serving)
             finally:
                 reading.cancel()
@@ -173,26 +173,26 @@ async def run_command(
     try:
         process = await start()
     except RuntimeCallError as error:
-        await _end(streams, failure(str(error)))
+        await _end(streams, failure_status(str(error)))
         return
     async with contextlib.AsyncExitStack() as stack:
         stack.callback(process.connection.close)
         tasks = TaskSet("stream")
         stack.push_async_callback(tasks.close)
         if "stdin" in streams:
-            tasks.spawn(_feed(streams["stdin"], process.connection), "stdin")
+            tasks.spawn(_copy_stdin(streams["stdin"], process.connection), "stdin")
         if "resize" in streams:
             tasks.spawn(_resize(streams["resize"], process.resize), "resize")
         names, refusal, first = {STDOUT: "stdout", STDERR: "stderr"}, b"", True
         async for kind, data in process.connection.output(terminal):
             # The process may print these words too, and then go on without end.
-            if refusal or (first and data.startswith(REFUSED)):
+            if refusal or (first and data.startswith(EXEC_FAILED_PREFIX)):
                 refusal = (refusal + data)[:BLOCK_BYTES]
             elif (target := streams.get(names.get(kind, ""))) is not None:
                 await target.write(data)
             first = False
         code = await process.code()
-        await _end(streams, failure(refusal.decode(errors="replace").strip()) if refusal else exit_status(code))
+        await _end(streams, failure_status(refusal.decode(errors="replace").strip()) if refusal else exit_status(code))
 
 
 class Process:
@@ -207,7 +207,7 @@ class Process:
         self.connection, self.resize, self.code = connection, resize, code
 
 
-async def _feed(source: Stream, connection: Connection) -> None:
+async def _copy_stdin(source: Stream, connection: Connection) -> None:
     with contextlib.suppress(OSError):  # the process has ended
         while data := await source.read():
             await connection.write(data)
@@ -242,7 +242,7 @@ def exit_status(code: int) -> dict[str, Any]:
     }
 
 
-def failure(message: str) -> dict[str, Any]:
+def failure_status(message: str) -> dict[str, Any]:
     """The Status of a command that could not be run."""
     cause = {"causes": [{"message": message}]}
     return {"metadata": {}, "status": "Failure", "message": message, "reason": "InternalError", "details": cause}

@@ -53,12 +53,12 @@ class Expansion:
             text = f"MountVolume.NodeExpandVolume failed {subject} requested read-only file system"
             self._context.warn("FileSystemResizeFailed", text)
             return
-        if _stage(claim) == "NodeResizePending":
+        if _resize_status(claim) == "NodeResizePending":
             claim = await self._update(claim, allocatedResourceStatuses={"storage": "NodeResizeInProgress"})
         try:
             await expand(size_bytes)
         except DriverError as error:
-            await self._failed(claim, size_bytes, error)
+            await self._report_failure(claim, size_bytes, error)
             return
         if reported < size_bytes:
             done = {"capacity": {"storage": size["storage"]}, "allocatedResourceStatuses": {"storage": None}}
@@ -67,8 +67,8 @@ class Expansion:
         text = f"MountVolume.NodeExpandVolume succeeded {subject} {self._manager.node_name}"
         self._context.inform("FileSystemResizeSuccessful", text)
 
-    async def _failed(self, claim: Mapping[str, Any], size_bytes: int, error: DriverError) -> None:
-        if error.is_final and _stage(claim):
+    async def _report_failure(self, claim: Mapping[str, Any], size_bytes: int, error: DriverError) -> None:
+        if error.is_final and _resize_status(claim):
             condition = {
                 "type": "NodeResizeError",
                 "status": "True",
@@ -79,7 +79,7 @@ class Expansion:
             requested = whole(amount(claim["spec"]["resources"].get("requests"), "storage"))
             has_failed = any(each["type"] == "NodeResizeError" for each in claim["status"].get("conditions") or ())
             is_superseded = has_failed and requested != size_bytes
-            stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE or is_superseded else _stage(claim)
+            stage = "NodeResizeInfeasible" if error.code in _INFEASIBLE or is_superseded else _resize_status(claim)
             conditions = [*_conditions_except(claim, "NodeResizeError"), condition]
             await self._update(claim, conditions=conditions, allocatedResourceStatuses={"storage": stage})
         if error.code != "FailedPrecondition":
@@ -95,14 +95,14 @@ class Expansion:
         )
 
 
-def _stage(claim: Mapping[str, Any]) -> str:
+def _resize_status(claim: Mapping[str, Any]) -> str:
     return str((claim["status"].get("allocatedResourceStatuses") or {}).get("storage", ""))
 
 
 def _is_for_this_node(claim: Mapping[str, Any], size_bytes: int) -> bool:
     status = claim["status"]
-    if _stage(claim):
-        return _stage(claim) in ("NodeResizePending", "NodeResizeInProgress")
+    if _resize_status(claim):
+        return _resize_status(claim) in ("NodeResizePending", "NodeResizeInProgress")
     if whole(amount(status.get("capacity"), "storage")) < size_bytes:
         return not status.get("allocatedResources")
     # Another node has finished first, but a shared volume is expanded on each of its nodes.

@@ -28,7 +28,7 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
     service = next(each for each in _SERVICES if method in each.methods_by_name)
     message = GetMessageClass(service.methods_by_name[method].input_type)(**request)
     try:
-        with _opened(socket) as descriptor:
+        with _open_socket(socket) as descriptor:
             async with unix_channel(tree.descriptor_path(descriptor)) as channel:
                 response = await Service(channel, service, _translate).call(method, message, seconds)
     except OSError as error:
@@ -36,7 +36,7 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
     return MessageToDict(response, preserving_proto_field_name=True)
 
 
-def _opened(socket: Path) -> AbstractContextManager[int]:
+def _open_socket(socket: Path) -> AbstractContextManager[int]:
     """Connecting by descriptor works for any path. The address of a socket has at most 107 bytes."""
     return tree.opened(socket.resolve())
 

@@ -63,7 +63,7 @@ class CsiManager:
 
     # The Node and its drivers
 
-    def seen(self, node: Mapping[str, Any]) -> None:
+    def on_update(self, node: Mapping[str, Any]) -> None:
         if int(node["metadata"].get("resourceVersion", 0)) >= int(self._node["metadata"].get("resourceVersion", 0)):
             self._node = node
             self._usage_changed.set()
@@ -102,7 +102,7 @@ class CsiManager:
     async def _report(self) -> None:
         async with self._reporting:
             body = {"status": {"volumesInUse": self._in_use() or None}}
-            self.seen(await self.client.patch(NODES, self.node_name, body, subresource="status"))
+            self.on_update(await self.client.patch(NODES, self.node_name, body, subresource="status"))
 
     def _wake(self) -> None:
         self._news.set()
@@ -143,7 +143,7 @@ class CsiManager:
         await self.exclusively(record, partial(self._publish, record, driver, stage, publish))
 
     def has_volumes(self, pod_uid: str) -> bool:
-        return pod_uid in self._awaited or pod_uid in self._running.values() or bool(self._of(pod_uid))
+        return pod_uid in self._awaited or pod_uid in self._running.values() or bool(self._records_of(pod_uid))
 
     async def release(self, pod_uid: str) -> None:
         """Undo everything for a pod whose containers have ended. Raises VolumeError, OSError."""
@@ -153,7 +153,7 @@ class CsiManager:
         self._usage_changed.set()
         for directory in ("volume-subpaths", "volume-shared"):  # these bind mounts would keep the devices busy
             await in_disk_thread(partial(mounts.unmount_below, self._pods_dir / pod_uid / directory))
-        work = (self.exclusively(record, partial(self._unpublish, record.key)) for record in self._of(pod_uid))
+        work = (self.exclusively(record, partial(self._unpublish, record.key)) for record in self._records_of(pod_uid))
         for result in await asyncio.gather(*work, return_exceptions=True):
             if result is not None:
                 raise result
@@ -177,7 +177,7 @@ class CsiManager:
         if (error := await asyncio.shield(task)) is not None:
             raise error
 
-    def _of(self, pod_uid: str) -> list[Record]:
+    def _records_of(self, pod_uid: str) -> list[Record]:
         return [record for record in self._records.values() if record.pod_uid == pod_uid]
 
     async def _save(self, record: Record) -> Record:

@@ -20,7 +20,7 @@ from ...host import mounts
 from ...pods.observed import timestamp
 from ..base import Budget, Context
 from ..errors import VolumeError
-from ..ownership import own_persistent
+from ..ownership import apply_fs_group_once
 from . import records, statistics
 from .expansion import Expansion
 from .records import Record
@@ -75,8 +75,8 @@ class CsiVolume:
     def setup(self) -> None:
         if self._prepared or self.is_block:
             return
-        if self._takes_group() and not self._in_use:
-            own_persistent(self.path, self._context)
+        if self._applies_fs_group() and not self._in_use:
+            apply_fs_group_once(self.path, self._context)
         self.managed = not self.read_only and self.path.exists() and mounts.has_selinux_labels(self.path)
         self._prepared = True
 
@@ -159,7 +159,7 @@ class CsiVolume:
             mount["volume_mount_group"] = str(self._context.fs_group)
         return {**access, "mount": mount}
 
-    def _takes_group(self) -> bool:
+    def _applies_fs_group(self) -> bool:
         """Whether the node gives the files to the pod's fsGroup."""
         policy = self._settings.get("fsGroupPolicy")
         if self._context.fs_group is None or self.read_only or policy == "None":
