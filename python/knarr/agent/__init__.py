@@ -112,9 +112,9 @@ def remove_node(
 def end_lost_node(data_dir: str, node: str) -> None:
     """Remove the node with this id, whose data was deleted, from the network namespace that it used. Blocks. Raises
     OSError."""
-    from .node import orphan_cleanup
+    from .node import lost_node
 
-    orphan_cleanup.remove_lost_node(node_config(data_dir, "", ""), node)
+    lost_node.remove_lost_node(node_config(data_dir, "", ""), node)
 
 
 def remove_leftovers() -> None:

@@ -54,7 +54,7 @@ from .pods.table import PodTable
 from .pods.worker import PodWorker
 from .pools import USER_AGENT, FairClient, Pools
 from .runtime import CgroupDriver, Runtime
-from .runtime.measured import instrument
+from .runtime.instrumented import instrument
 from .server import node_metrics
 from .server.access import Access
 from .server.dispatch import NodeApi

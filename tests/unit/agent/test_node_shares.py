@@ -35,7 +35,7 @@ async def node(tmp_path, monkeypatch):
     monkeypatch.setattr("knarr.agent.pods.manager.POLL_SECONDS", 0.02)
     pools.object_bytes = FairAmounts(60_000, 15_000)
     monkeypatch.setattr("knarr.agent.parts.Pools", lambda *_: pools)
-    monkeypatch.setattr("knarr.agent.runtime.measured.CALLS_SHARE", 1)
+    monkeypatch.setattr("knarr.agent.runtime.instrumented.CALLS_SHARE", 1)
     monkeypatch.setattr("knarr.agent.pods.worker.SHARE_RETRY_SECONDS", 0.05)
     monkeypatch.setattr("knarr.agent.pods.step.CRASH_BACKOFF_FIRST", 0.05)
     async with TestNode(tmp_path, "hollow") as made:
