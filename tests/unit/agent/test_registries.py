@@ -81,7 +81,7 @@ def test_a_part_without_effect_gets_a_warning(text, warning, tmp_path, caplog):
     path.write_text("a: {username: u}\n" + text)
     known = Registries(path)
     known.load()
-    assert warning in caplog.text and known.login("a") == {"username": "u", "password": ""}
+    assert warning in str(vars(caplog.records[0])) and known.login("a") == {"username": "u", "password": ""}
 
 
 def test_a_utf16_file_is_read(tmp_path: Path) -> None:

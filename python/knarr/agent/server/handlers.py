@@ -4,7 +4,7 @@ sockets or TLS.
 | path | answer |
 | --- | --- |
 | /healthz, /configz, /pods, /runningpods, /stats/summary | Response |
-| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Response, in Prometheus' text format |
+| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Response, as Prometheus text |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
 | /logs/PATH | Response for a directory of the host's /var/log, Chunks for a file |
 | /logSearch | Chunks: lines of the log store, as JSON |
