@@ -8,7 +8,9 @@ import ssl
 import time
 from collections.abc import AsyncGenerator
 from contextlib import AsyncExitStack
+from functools import lru_cache
 from ipaddress import ip_address
+from pathlib import Path
 from typing import Final
 
 import aiohttp
@@ -70,7 +72,7 @@ async def read_node(
             session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False)
             await stack.enter_async_context(session)
             async with connecting, asyncio.timeout(SILENCE_SECONDS_MAX):
-                request = session.get(url, params=query.params(), ssl=agent_tls(pki_dir), allow_redirects=False)
+                request = session.get(url, params=query.params(), ssl=_current_tls(pki_dir), allow_redirects=False)
                 response = await stack.enter_async_context(request)
                 await _check_status(response)
             while chunk := await _read_chunk(response):
@@ -84,6 +86,17 @@ async def read_node(
     except (OSError, aiohttp.ClientError) as error:
         number = None if isinstance(error, ssl.SSLError) else getattr(error, "errno", None)
         raise NodeError(os.strerror(number).lower() if number else " ".join(str(error).split())) from None
+
+
+def _current_tls(pki_dir: str | None) -> ssl.SSLContext:
+    """Creating a context blocks the loop of all searches, so it is reused until a certificate changes."""
+    certificates = [Path(pki_dir, name).read_bytes() for name in ("ca.crt", "kubelet-client.crt")] if pki_dir else []
+    return _cached_tls(pki_dir, *certificates)
+
+
+@lru_cache(maxsize=1)
+def _cached_tls(pki_dir: str | None, *_certificates: bytes) -> ssl.SSLContext:
+    return agent_tls(pki_dir)
 
 
 async def _check_status(response: aiohttp.ClientResponse) -> None:
