@@ -19,6 +19,7 @@ from knarr.agent.images.pull import Images
 from knarr.agent.local_volumes import LocalVolumes
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.pods.admission import admit
+from knarr.agent.pods.pleg import Pleg
 from knarr.agent.pods.podspec import NodeFacts
 from knarr.agent.pods.referenced_objects import Objects, Tokens
 from knarr.agent.pods.shared import Shared
@@ -115,9 +116,12 @@ async def _live(life: Life, text: bytes, api: Any, directory: Path) -> None:
         facts=lambda: facts,
         services=lambda: life.services,
         allocatable=lambda: ALLOCATABLE,
-        ended_unseen=lambda _: False,
-        look=lambda *_: asyncio.sleep(0),
-        hindrance=lambda *_: None,
+        pleg=Pleg(runtime, "i", dict, print),
+        check_resize=lambda *_: None,
+        pid_shares=None,
+        csi=None,
+        secure_pod=None,
+        running_pods=tuple,
         local_volumes=LocalVolumes(directory),
         logs=LogCollector(AgentConfig(kubeconfig=directory, node_name="n", node_ip="", data_dir=directory)),
         pools=pools,
@@ -134,5 +138,5 @@ async def _live(life: Life, text: bytes, api: Any, directory: Path) -> None:
         worker.objects_changed()
         await worker.settle()
     assert not life.starts or worker.pod["status"]["phase"] == "Running", str(worker.pod["status"])[-1000:]
-    worker.deleted()
+    worker.on_deleted()
     await running

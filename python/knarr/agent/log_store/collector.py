@@ -160,6 +160,9 @@ class LogCollector:
         """Update the store after the pod's labels or the states of its containers have changed."""
         for container in containers:
             self._track(pod, container.name, container.attempt, container.state is not ContainerState.EXITED)
+        tracked = self._pods.get(log_dir_name(pod))
+        if tracked is not None and not any(each.running for each in tracked.logs.values()):
+            tracked.sources = PodSources()  # it holds the whole pod, and finished pods can be many
 
     def _track(self, pod: Mapping[str, Any], name: str, attempt: int, running: bool) -> Future[None] | None:
         if not self.is_enabled or not self._config.real:
