@@ -19,7 +19,7 @@ pub fn require(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>
     Err(Status::forbidden(resource, name, why))
 }
 
-/// What a request to the machinery is about. node_name: the node that its field selector requires.
+/// Returns the target to authorize. `node_name` is the node that the request's field selector requires.
 pub fn target<'a>(request: &'a Request, node_name: Option<&'a str>) -> Target<'a> {
     Target::Resource {
         group: &request.kind.compiled.group,

@@ -25,12 +25,12 @@ const SLOW_STEP: Duration = Duration::from_millis(10);
 /// For this time, the user's further requests count as expensive.
 const SLOW_SECONDS: u64 = 30;
 
-/// What a client or a user has open.
+/// The connections and streams that a client or a user has open.
 #[derive(Default)]
 pub struct Counts {
     pub connections: AtomicUsize,
     pub streams: AtomicUsize,
-    /// Those that are both.
+    /// Proxied streams, which also count as connections.
     pub proxied: AtomicUsize,
 }
 
@@ -52,7 +52,7 @@ pub struct Account {
     computed: AtomicU64,
     pause: tokio::sync::Mutex<()>,
     created: Instant,
-    /// In seconds since then.
+    /// The user counts as slow until this many seconds after `created`.
     slow_until: AtomicU64,
 }
 

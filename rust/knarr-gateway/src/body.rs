@@ -47,7 +47,7 @@ pub enum ReplyBody {
     One(Bytes),
     Many(VecDeque<Bytes>),
     Watch(Box<WatchBody>),
-    /// One of the other variants; its size counts.
+    /// Another body, which counts against the budget for unread responses.
     Held(Held),
     Stream(Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>),
 }
@@ -195,7 +195,7 @@ struct Load {
     room: Option<Reservation>,
 }
 
-/// A counted body. None after its time limit.
+/// A body that counts as unread. It is dropped at its time limit.
 pub struct Held {
     load: Arc<Mutex<Option<Load>>>,
     timer: AbortHandle,

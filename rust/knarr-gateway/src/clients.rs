@@ -27,7 +27,7 @@ use crate::shares::{make_room, share_holder};
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 /// A watch counts once more for this many bytes of its selectors, which stay in memory.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
-/// All clients of a user may together have as much as this many, and the following for each Node.
+/// A user gets the limits of this many clients, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
 const CONNECTIONS_PER_NODE: usize = 32;
 /// Enough to follow the logs of all containers.

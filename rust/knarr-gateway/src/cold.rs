@@ -82,7 +82,7 @@ pub trait ColdHandler: Send + Sync {
         false
     }
 
-    /// What a GET of this path reads. The first that applies counts.
+    /// The resources that a GET of this path reads. The first match applies.
     fn reads(&self) -> &[Reads] {
         &[]
     }

@@ -20,10 +20,11 @@ use crate::severable::Tether;
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
 /// Further anonymous connections of all addresses that may stay open. Each can buffer 128 KiB of headers.
 const SURPLUS_MAX: usize = 4_096;
-/// There may be more that are younger than this, so that a crowd of nodes does not break its own handshakes.
+/// Younger connections may exceed the limit, so that many nodes that connect at once do not close each other's
+/// handshakes.
 const SURPLUS_GRACE: Duration = Duration::from_secs(10);
-/// In a full server, a connection has this time to authenticate for each one that fits, up to [`GRACE_MAX`]. New ones
-/// wait in the kernel meanwhile.
+/// In a full server, the time to authenticate is this times the capacity, up to [`GRACE_MAX`]. New connections wait in
+/// the kernel meanwhile.
 const GRACE_PER_CONNECTION: Duration = Duration::from_micros(250);
 const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Connections of users that are checked for an idle one, for each new connection.
@@ -179,7 +180,7 @@ impl Connection {
         self.task.get_or_init(|| task);
     }
 
-    /// The anonymous connections of the same listener, without those that an address has too many of.
+    /// Counts the listener's anonymous connections, except those beyond their address's limit.
     pub(crate) fn anonymous_neighbors(&self) -> usize {
         self.all.0.lock().open[Rank::Anonymous as usize].len()
     }

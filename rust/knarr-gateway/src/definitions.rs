@@ -45,7 +45,7 @@ impl Definitions {
         let changed = *self.changed.borrow();
         let mut served = self.served.subscribe();
         let caught_up = served.wait_for(|revision| *revision >= changed);
-        // Whoever compiles them may be late; then the kind is unknown.
+        // After the timeout, the request finds the kind unknown.
         let _ = tokio::time::timeout(WAIT, caught_up).await;
     }
 }

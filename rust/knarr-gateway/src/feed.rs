@@ -18,7 +18,7 @@ pub struct AuthzFeed {
     authorizer: Arc<Authorizer>,
 }
 
-/// `PLURAL/NAMESPACE/NAME` behind a key's group.
+/// Splits the `PLURAL/NAMESPACE/NAME` that follows a key's group.
 fn parts(key: &[u8]) -> Option<(&str, &str, &str)> {
     let mut parts = std::str::from_utf8(key).ok()?.split('/').skip(1);
     Some((parts.next()?, parts.next()?, parts.next()?))

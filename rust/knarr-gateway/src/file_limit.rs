@@ -1,6 +1,6 @@
 //! What the process's limit of open files allows.
 
-/// A cluster of 130,000 nodes with three masters, twice over.
+/// Enough for twice the connections of 130,000 nodes on three masters.
 const CONNECTIONS_MAX: usize = 100_000;
 
 /// The number of files that this process may open now.

@@ -35,8 +35,8 @@ use crate::readiness::{Group, Probe, Readiness};
 /// Maximum number of concurrent connections; a node's agent has some dozens.
 const CONNECTIONS_MAX: usize = 4_096;
 
-/// A node returns to its usual master at a random time in this range, so that a restarted master gets its thousands of
-/// nodes one after another. In pauses of [`Patience`], which are seconds except in tests.
+/// A node returns to its usual master at a random time in this range, so that a restarted master gets its nodes
+/// gradually. The unit is the probe interval, which is one second except in tests.
 pub const RETURN_SECONDS: (u64, u64) = (10, 60);
 
 /// The timeouts of a forwarder.
@@ -68,7 +68,7 @@ struct Shared {
     own: Option<SocketAddr>,
     patience: Patience,
     masters: watch::Sender<Vec<SocketAddr>>,
-    /// Those that serve now, as the cluster says. The others may have left it, and are used only after a failure.
+    /// The masters that the cluster lists as serving. The others may have left it, and are used only after a failure.
     serving: parking_lot::Mutex<Vec<SocketAddr>>,
     /// The latest group that this host has met.
     group: parking_lot::Mutex<Option<Group>>,
@@ -220,7 +220,7 @@ impl Shared {
                 .is_ok_and(|health| health != Health::Gone)
     }
 
-    /// What a response means for this host. It moves on to the master's group if that is a later one.
+    /// Interprets a master's response. This host adopts the master's group if that is newer.
     fn judge(&self, readiness: Readiness) -> Health {
         let (mut known, theirs) = (self.group.lock(), readiness.member.map(|(group, _)| group));
         if known.as_ref().is_some_and(|known| !known.admits(theirs.as_ref())) {
@@ -249,7 +249,7 @@ impl Shared {
         found
     }
 
-    /// The masters to try although `current` works. due: when the next try is, while there is a better one.
+    /// Returns the masters to try although `current` works. `due` is the time of the next attempt.
     fn better(&self, current: SocketAddr, due: &mut Option<Instant>) -> Vec<SocketAddr> {
         if let Some(own) = self.own {
             return if own == current { Vec::new() } else { vec![own] };

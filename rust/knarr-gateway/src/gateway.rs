@@ -157,7 +157,7 @@ impl Gateway {
         let authorizer = Arc::new(Authorizer::new(Box::new(Held(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone()).map_err(SetupError::Store)?;
         let flow = Flow::new(config.flow, machinery.store()).map_err(SetupError::Store)?;
-        // Before the definitions, whose readers expect the aggregator to know a change already.
+        // Subscribe before the definitions, whose readers expect the aggregator to know a change already.
         let aggregator = Aggregator::start(&**machinery.store()).map_err(SetupError::Store)?;
         let definitions = Definitions::start(&**machinery.store());
         machinery.set_guard(Arc::new(EscalationGuard(authorizer.clone())));

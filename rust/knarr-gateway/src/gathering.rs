@@ -30,7 +30,7 @@ impl Company {
         self.0.fetch_max(BOOKMARKS, Ordering::Relaxed);
     }
 
-    /// Something that somebody waits for.
+    /// Records data that must be written without delay.
     pub fn other(&self) {
         self.0.store(OTHERS, Ordering::Relaxed);
     }

@@ -10,13 +10,13 @@ use parking_lot::RwLock;
 use crate::query::Query;
 use crate::reply::{self, Reply, text};
 
-/// In a response of /readyz: how many of its usual pauses a forwarder should wait before it asks again.
+/// A header of /readyz that tells a forwarder by which factor to lengthen its probe interval.
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
 /// In a response of /readyz: the master's group and its id there, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
 /// A node must leave a failed master well within the 40 s of its Lease.
 pub const POLL_FACTOR_MAX: u32 = 10;
-/// The checks that a master serves in one pause, until the factor reaches its maximum.
+/// The number of probes that a master serves per interval, until the factor reaches its maximum.
 const POLLS_MAX: usize = 200;
 
 /// Every node polls its master, on an anonymous connection. The more there are, the less often each should.
@@ -41,7 +41,7 @@ struct Check {
     live: bool,
 }
 
-/// Of one check of one endpoint.
+/// The results of one check of one endpoint.
 #[derive(Default)]
 struct Results {
     last: AtomicBool,

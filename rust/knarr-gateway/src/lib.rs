@@ -1,9 +1,9 @@
 //! The gateway: TLS, HTTP, authentication, authorization, flow control and routing.
 //!
 //! Knows: connections, HTTP/1.1 and HTTP/2, WebSocket and SPDY upgrades, certificates and tokens, Kubernetes' URLs and
-//! headers, the paths of a kubelet. Does not know: storage, Python (cold routes and the node's handlers are traits), or
-//! any kind, except for the addresses of pods and nodes. The machinery handles objects, and knarr-authz makes
-//! authorization decisions.
+//! headers, the paths of a kubelet, and the kinds whose rules need the authorizer (`authz`, `native`). Does not know:
+//! storage or Python (cold routes and the node's handlers are traits). The machinery handles objects, and knarr-authz
+//! makes authorization decisions.
 //!
 //! ```text
 //!  TLS -> authentication -> audit -> authorization -> flow control -> aggregated APIs | objects | documents | cold routes | health | the node's kubelet

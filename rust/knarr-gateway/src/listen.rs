@@ -47,7 +47,6 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 /// and sent again after a second or more. Rust's default is 128.
 const BACKLOG: i32 = 1024;
 
-/// Connections so far.
 static TURNS: AtomicU32 = AtomicU32::new(0);
 
 /// The identity in the client's certificate.
@@ -227,8 +226,8 @@ async fn connection(
     }
 }
 
-/// Drives a connection. When the server stops or a credential is revoked, it asks the connection to end within `grace`.
-/// Errors of a connection are the client's affair.
+/// Drives a connection, and ignores its errors. When the server stops or a credential is revoked, the connection gets
+/// `grace` to end.
 async fn until_stopped<C, E>(
     connection: C,
     shut_down: impl FnOnce(std::pin::Pin<&mut C>),

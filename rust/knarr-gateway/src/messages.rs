@@ -1,11 +1,12 @@
-//! One-way WebSockets: the body of an answer as messages, for those that cannot read a stream (browsers, mostly).
+//! One-way WebSockets, which send a response body as messages. They serve clients that cannot read a stream, mostly
+//! browsers.
 //!
 //! ```text
 //!  pods/log    an empty message, then the bytes as they come: binary, or base64 in text where `base64.binary.k8s.io` is asked for
 //!  watch       a message an event: text where events are JSON, binary where they are protobuf
 //! ```
-//! What the client sends means nothing but its leaving. Source: apimachinery `pkg/util/httpstream/wsstream/stream.go`, apiserver
-//! `pkg/endpoints/handlers/watch.go`.
+//! The client's messages are ignored, except for Close. Source: apimachinery `pkg/util/httpstream/wsstream/stream.go`,
+//! apiserver `pkg/endpoints/handlers/watch.go`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -94,7 +95,7 @@ fn switched(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str
     answer
 }
 
-/// Until the body ends or the client disconnects.
+/// Sends messages until the body ends or the client disconnects.
 async fn carry(socket: Socket, mut body: ReplyBody, shape: Shape) {
     let (mut to_client, mut from_client) = socket.split();
     let downwards = async {

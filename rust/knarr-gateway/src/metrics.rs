@@ -15,7 +15,7 @@ const BUCKETS: [f64; 27] = [
     0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.4, 0.6, 0.8, 1.0, 1.25, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0,
     8.0, 10.0, 15.0, 20.0, 30.0, 45.0, 60.0,
 ];
-/// From no time left to 360 days. Source: apiserver `pkg/authentication/request/x509`.
+/// Buckets for a certificate's remaining lifetime, up to 360 days. Source: apiserver `pkg/authentication/request/x509`.
 const CERTIFICATE_BUCKETS: [f64; 14] = [
     0.0,
     1_800.0,

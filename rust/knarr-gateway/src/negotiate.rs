@@ -49,7 +49,7 @@ pub fn accept(header: Option<&str>, verb: Verb, protobuf: bool) -> Result<Accept
     Err(Status::not_acceptable(&offered(protobuf, stream, "")))
 }
 
-/// In thousandths; 1 if absent or invalid.
+/// Returns the `q` parameter in thousandths. It defaults to 1.0 if absent or invalid.
 fn quality(clause: &str) -> u16 {
     let value = clause.split(';').skip(1).find_map(|parameter| parameter.trim().strip_prefix("q="));
     let value = value.and_then(|text| text.parse::<f32>().ok()).unwrap_or(1.0);

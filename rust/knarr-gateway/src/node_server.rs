@@ -44,8 +44,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a CRI streaming server, which is on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests that the handler has not answered yet, except those of masters and nodes: of all clients, and of one.
-/// Anybody can send a token, and checking it takes a request of the node to the API.
+/// The limits of requests in progress, in total and per client. Masters and nodes are exempt. Anybody can send a token,
+/// and checking it costs an API request.
 const CALLS_MAX: u32 = 64;
 const CLIENT_CALLS_MAX: u32 = 4;
 

@@ -1,4 +1,4 @@
-//! Tells whether a client that sends one long request after another still runs.
+//! Detects whether a long-polling client is still alive.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

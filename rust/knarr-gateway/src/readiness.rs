@@ -31,8 +31,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Whether a host that knows this group may use a master of `other`. None: a master of a release that names no
-    /// group, and which can therefore not have founded a later one.
+    /// Whether a host of this group may use a master of `other`. None stands for an older release without groups, which
+    /// cannot have founded a newer one.
     #[must_use]
     pub fn admits(&self, other: Option<&Self>) -> bool {
         other.map_or(self.founded == 0, |other| other.id == self.id || other.founded > self.founded)
@@ -68,7 +68,7 @@ pub async fn ask_all(tls: &Arc<ClientConfig>, masters: &[SocketAddr], limit: Dur
 pub(crate) struct Probe {
     pub master: SocketAddr,
     sender: SendRequest<Empty<Bytes>>,
-    /// The pauses between two requests that the master wants.
+    /// The factor by which the master wants the probe interval lengthened.
     pub factor: u32,
 }
 

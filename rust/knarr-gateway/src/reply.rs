@@ -23,8 +23,7 @@ thread_local! {
     static DATE: RefCell<(u64, HeaderValue)> = const { RefCell::new((u64::MAX, HeaderValue::from_static(""))) };
 }
 
-/// A value that differs from one response to the next. HTTP/2 keeps the values of a connection's headers, to refer to them
-/// later, and compares each new one with them. It does not keep sensitive ones.
+/// Marks a value that differs in every response as sensitive, which keeps it out of HTTP/2's header table.
 pub fn passing(mut value: HeaderValue) -> HeaderValue {
     value.set_sensitive(true);
     value

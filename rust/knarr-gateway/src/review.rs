@@ -13,7 +13,7 @@ use crate::query::Query;
 use crate::request_info::ResourcePath;
 
 impl Gateway {
-    /// Asks about an object that begins with its apiVersion and kind. Returns warnings for the client.
+    /// Runs webhooks and policies on an object that has apiVersion and kind. Returns warnings for the client.
     async fn review(
         &self,
         operation: Operation,
@@ -45,7 +45,7 @@ impl Gateway {
         warnings
     }
 
-    /// Asks about an object that a client has posted to a cold path.
+    /// Reviews an object that a client has posted to a cold route.
     pub(crate) async fn review_posted(&self, request: &ColdRequest, object: &mut Value) -> Result<Vec<String>, Status> {
         let Some(at) = request.resource.as_ref().filter(|at| self.machinery.is_reviewed(&at.group, &at.resource))
         else {
@@ -63,7 +63,7 @@ impl Gateway {
         self.review(Operation::Create, &request.user, at, Some(&options), object).await
     }
 
-    /// Asks about a stream to a pod, Service or node, before it starts.
+    /// Reviews a stream to a pod, Service or node before it starts.
     pub(crate) async fn review_stream(&self, target: &Target<'_>) -> Result<Vec<String>, Status> {
         let at = target.info;
         // Logs are read like an object.

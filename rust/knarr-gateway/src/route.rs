@@ -22,7 +22,8 @@ pub enum Route {
 pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb: &str) -> Route {
     let named = !found.name.is_empty();
     let all_namespaces = kind.namespaced && found.namespace.is_empty();
-    // A namespace in the path has decided which RoleBindings count, so the object must be in it. A Namespace is in itself.
+    // The namespace in the path selected the RoleBindings, so the object must belong to it. A Namespace belongs to
+    // itself.
     let is_namespace = found.group.is_empty() && found.resource == "namespaces" && !found.in_namespace;
     let wrong_scope = if kind.namespaced {
         named && (all_namespaces || !found.in_namespace)

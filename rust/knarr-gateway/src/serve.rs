@@ -60,9 +60,9 @@ struct Call<'a> {
     parts: &'a Parts,
     info: &'a RequestInfo<'a>,
     user: Arc<User>,
-    /// None: this process itself.
+    /// None for a request from this process.
     peer: Option<&'a Peer>,
-    /// None: it has no limits.
+    /// None if the user is exempt from limits.
     client: Option<Arc<Client>>,
 }
 

@@ -17,12 +17,12 @@ use tokio::sync::{Notify, watch};
 
 use crate::authn::revocation::Credential;
 
-/// The time between the two steps.
+/// The time between the graceful shutdown and the failure of the socket.
 const GRACE: Duration = Duration::from_secs(1);
 /// Credentials that are remembered for a connection. Only a proxy uses the tokens of many nodes on one.
 const CREDENTIALS_MAX: usize = 32;
 
-/// The credentials of one connection, and how far its end has come.
+/// The credentials used on one connection, and the state of its shutdown.
 #[derive(Default)]
 pub struct Tether {
     credentials: Mutex<Vec<Credential>>,
@@ -78,7 +78,7 @@ pub async fn sweep(tethers: impl Fn() -> Vec<Arc<Tether>>, mut changes: [watch::
         }
         loop {
             let ending = tethers().iter().filter(|tether| tether.check()).count();
-            // Also without any, so that a thousand joins do not cause a thousand sweeps.
+            // Sleep even if no connection is closing, so that a thousand joins do not cause a thousand sweeps.
             tokio::time::sleep(if ending == 0 { GRACE / 10 } else { GRACE }).await;
             if ending == 0 {
                 break;
@@ -87,7 +87,7 @@ pub async fn sweep(tethers: impl Fn() -> Vec<Arc<Tether>>, mut changes: [watch::
     }
 }
 
-/// A stream that fails once its tether is severed.
+/// A stream that fails after one of its credentials was revoked.
 pub struct Severable<S> {
     pub stream: S,
     pub tether: Arc<Tether>,

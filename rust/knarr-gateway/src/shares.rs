@@ -1,4 +1,4 @@
-//! Budgets, and waiting for them. Of [`Shares`], each user can hold only a part, so that some is left for the others.
+//! Resource pools with waiting. [`Shares`] caps each user's part of a pool, so that some is left for the others.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};

@@ -89,7 +89,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// `known`: the CAs until now. What they have verified stays valid if they are in `client_ca`.
+    /// `known` are the previous CAs. Certificates that they verified stay valid if the CA is still in `client_ca`.
     fn new(
         client_ca: &[u8],
         known: &[Authority],

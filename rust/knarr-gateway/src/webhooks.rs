@@ -19,7 +19,7 @@ use tokio::runtime::Handle;
 use crate::proxy::locate::{self, Address};
 use crate::{outbound, tls};
 
-/// How long an unused connection is kept; Go's client keeps them for 90 s, and its server for no limited time.
+/// Go's client keeps idle connections for 90 s, and its server keeps them indefinitely.
 const IDLE: Duration = Duration::from_secs(60);
 /// Unused connections that are kept in total.
 const IDLE_MAX: usize = 64;
@@ -89,7 +89,7 @@ fn url(target: &Target) -> String {
     }
 }
 
-/// What client-go says about a response that is no success.
+/// Returns client-go's message for a failed response.
 fn refusal(code: StatusCode, body: &[u8]) -> String {
     match code.as_u16() {
         404 => "the server could not find the requested resource".to_owned(),

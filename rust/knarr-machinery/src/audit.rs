@@ -23,7 +23,7 @@ impl Machinery {
         self.received(Received::Object { api_version: &entry.api_version, kind: &entry.compiled.kind, object });
     }
 
-    /// place: `round_0_index_0`. patch: the one that was applied.
+    /// Records the call of a mutating webhook, and its patch. `place` looks like `round_0_index_0`.
     pub(crate) fn annotate_mutation(&self, webhook: &Webhook, place: &str, mutated: bool, patch: Option<&Value>) {
         if !self.is_audited() {
             return;

@@ -98,7 +98,7 @@ fn creation<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> Adm
     }
 }
 
-/// What terminating pods no longer use of the counters that an object shows.
+/// Returns how much of an object's counters terminating pods have released.
 fn lapsed(machinery: &Machinery, teller: &KindEntry, key: &Bytes, object: &Arc<Value>) -> Result<Lapsed, Status> {
     let registry = machinery.registry();
     let Some(pods) = registry.stored("", "pods") else { return Ok(Lapsed::default()) };

@@ -1,8 +1,8 @@
-//! The forms of one object: the version it is stored in, and those that it is served in.
+//! Converts objects between their storage version and their served versions.
 //!
-//! One version of a kind is the stored one; each other is declared as a form of it, with the fields that are called differently and a
-//! conversion for the rest. A record says in which version it was written: when another becomes the stored one, older records are
-//! converted as they are read, and written anew with the next change of their object.
+//! Each served version declares its renamed fields, and a conversion for the rest. A record names the version that it
+//! was written in. When the storage version changes, older records are converted on read, and rewritten by the next
+//! update.
 
 use std::sync::Arc;
 
@@ -141,8 +141,8 @@ pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKin
     value
 }
 
-/// An object's fields in the form of the kind's type: in its order, with the zeros that it always shows and without
-/// those that it never shows.
+/// Orders the fields like the kind's type, adds the zero values that it always encodes, and removes those that it
+/// omits.
 fn shaped(kind: &CompiledKind, mut fields: Map) -> Map {
     let types = &kind.types;
     let mut out = Map::with_capacity(fields.len() + 2);

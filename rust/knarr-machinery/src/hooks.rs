@@ -16,7 +16,7 @@ use crate::status::Status;
 /// The decoded body of a request.
 #[derive(Clone, Copy, Debug)]
 pub enum Received<'a> {
-    /// With its defaults. It may lack apiVersion and kind.
+    /// An object with its defaults. It may lack apiVersion and kind.
     Object {
         api_version: &'a str,
         kind: &'a str,
@@ -25,7 +25,7 @@ pub enum Received<'a> {
     Patch(&'a Value),
 }
 
-/// A call of one hook, which must be a pure function of this.
+/// The input of one hook call. The result must depend on nothing else.
 #[derive(Clone, Debug)]
 pub struct HookCall {
     pub kind: Arc<KindEntry>,
@@ -79,7 +79,7 @@ pub trait Guard: Send + Sync {
     /// Whether the current request has audit events.
     fn is_audited(&self) -> bool;
 
-    /// Adds the decoded body to them.
+    /// Adds the decoded body to the audit events.
     fn received(&self, body: Received<'_>);
 }
 

@@ -1,7 +1,7 @@
-//! The part of the counters that pods which are being deleted no longer use.
+//! The quota usage that terminating pods have released.
 //!
 //! A counter is a sum over stored objects and does not depend on the time, so all masters add and subtract the same
-//! amounts. What has lapsed is computed when a counter is checked or shown, and is never stored.
+//! amounts. The released usage is computed when a counter is checked or published, and is never stored.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,6 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
 
-/// What terminating pods no longer use.
 #[derive(Default)]
 pub(crate) struct Lapsed {
     amounts: BTreeMap<String, i64>,
@@ -29,7 +28,7 @@ impl Lapsed {
 }
 
 impl Machinery {
-    /// What has lapsed in the namespace of a request; nothing for other kinds than pods.
+    /// Returns the released usage in the request's namespace. It is empty for all kinds but pods.
     pub(crate) fn lapsed(
         &self,
         entry: &KindEntry,

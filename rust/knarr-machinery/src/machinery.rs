@@ -233,7 +233,7 @@ impl Machinery {
     /// Whether a decision based on revision `seen` may have missed something that was acknowledged before this call.
     /// After this returns, the member has applied all of that, so decide again. A single member never misses anything.
     ///
-    /// Errors: 503 if nobody leads, because then nobody knows.
+    /// Errors: 503 if there is no leader.
     pub async fn moved_since(&self, seen: Revision) -> Result<bool, Status> {
         if self.store.standing().alone {
             return Ok(false);
@@ -274,7 +274,7 @@ impl Machinery {
         records.filter_map(|record| object::value(entry, &record).ok()).collect()
     }
 
-    /// The minimum state for a request: everything acknowledged before it arrived. Errors: 503 if nobody leads.
+    /// Waits until everything that was acknowledged before the call is applied. Errors: 503 if there is no leader.
     pub async fn barrier(&self) -> Result<Revision, Status> {
         self.store.barrier().await.map_err(|error| self.store_status(&error))
     }

@@ -26,7 +26,7 @@ pub struct KindEntry {
     pub api_version: Str,
     /// `<group or "core">/<plural>/` of the stored form.
     pub prefix: Bytes,
-    /// The number of kinds ever added: an older form of the same kind has other encoders.
+    /// Unique for each added kind, so that a replaced kind does not share encoders with its successor.
     pub serial: u64,
     /// `{"kind":"Pod","apiVersion":"v1",`
     pub(crate) head: String,
@@ -71,7 +71,7 @@ impl KindEntry {
         self.compiled.custom.as_ref().filter(|custom| custom.webhook().is_some())
     }
 
-    /// The selectable fields of an object, for its record, which has the name elsewhere.
+    /// Returns the selectable fields to store in a record. The name is not among them.
     pub(crate) fn selectable(&self, value: &Value) -> Vec<(Str, Str)> {
         let mut fields = self.compiled.selectable(value);
         fields.retain(|(field, _)| !field.starts_with("metadata."));
@@ -91,7 +91,7 @@ impl KindEntry {
         }
     }
 
-    /// How errors name it.
+    /// The resource's name in errors.
     pub fn name(&self) -> Resource<'_> {
         Resource { group: &self.compiled.group, plural: &self.compiled.plural }
     }

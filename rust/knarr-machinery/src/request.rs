@@ -99,7 +99,7 @@ pub struct Options {
     pub field_selector: Str,
     pub timeout_seconds: Option<i64>,
     pub allow_watch_bookmarks: bool,
-    /// Of a watch; Kubernetes does not have it. See [`knarr_watch::ChangedFields`].
+    /// An extension of knarr for watches. See [`knarr_watch::ChangedFields`].
     pub changed_fields: Str,
     pub send_initial_events: Option<bool>,
     pub pretty: bool,

@@ -5,7 +5,6 @@ use knarr_base::Revision;
 use knarr_store::Record;
 use knarr_value::Value;
 
-/// What a write did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Did {
     Create,

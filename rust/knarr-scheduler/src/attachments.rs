@@ -24,7 +24,7 @@ pub struct Attachments {
 }
 
 impl Attachments {
-    /// A pod came to a node (`sign` 1) or left it (-1).
+    /// Counts the claims of a pod that was added to a node (`sign` 1) or removed (-1).
     pub fn count(&mut self, node: &Str, pod: &Pod, sign: i64) {
         for used in &pod.claims {
             let claim = (pod.namespace.clone(), used.name.clone());

@@ -9,7 +9,7 @@ use crate::pod::Pod;
 #[derive(Clone, Debug)]
 struct Budget {
     selector: LabelSelector,
-    /// Pods that may go now.
+    /// The number of pods that may be evicted now.
     allowed: i64,
     /// Evicted pods that are already counted.
     disrupted: Vec<Str>,

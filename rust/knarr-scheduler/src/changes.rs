@@ -43,7 +43,7 @@ pub static SUBJECTS: [(Subject, &str, &str, &str); 15] = [
     (Subject::Pod, "", "pods", "Pod"),
 ];
 
-/// What an object is, by its own account. None: the scheduler does not read its kind.
+/// Classifies an object by its apiVersion and kind. Returns None if the scheduler does not read that kind.
 pub fn subject_of(object: &Value) -> Option<Subject> {
     let (group, version) = match object.str_at(&["apiVersion"]) {
         "" => ("", "v1"),

@@ -45,7 +45,7 @@ pub struct Class {
     pub futile: Verdicts,
 }
 
-/// What a verdict depends on, besides the class: while it is the same, so is the verdict.
+/// A cached failure stays valid while this version is unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Moment {
     /// Counts changes that may make room for any pod.
@@ -65,7 +65,7 @@ pub struct Losses {
 }
 
 impl Losses {
-    /// Forgets what was computed for others.
+    /// Clears the cache if the priority or the budgets have changed.
     pub fn prepare(&mut self, made_for: (i64, u64), nodes: &Nodes) {
         if self.made_for != made_for {
             self.by_node.clear();

@@ -82,7 +82,7 @@ impl<'v> Field<'v> {
         })
     }
 
-    /// why: what is said about other numbers.
+    /// Reads an integer in a range. `why` is the message for a value outside it.
     fn number(&self, from: i64, to: i64, why: &str, problems: &mut Problems) -> i64 {
         match self.value.as_i64() {
             Some(number) if (from..=to).contains(&number) => number,
@@ -160,7 +160,7 @@ fn read(object: &Value) -> Result<Options, Vec<Problem>> {
     if problems.is_empty() { Ok(Options { profiles }) } else { Err(std::mem::take(problems)) }
 }
 
-/// alone: there is no other profile, so it needs no name.
+/// Reads a profile. If it is `alone`, it needs no name.
 fn profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
     let mut profile = Profile::default();
     if !alone && field.value.get("schedulerName").is_none() {

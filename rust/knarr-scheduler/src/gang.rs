@@ -109,7 +109,7 @@ pub struct Gangs {
     deadlines: BTreeSet<(Instant, Name)>,
 }
 
-/// The gang of a pod that counts.
+/// Returns the pod's gang, unless the pod has failed or is being deleted.
 fn gang_of(pod: &Pod) -> Option<(Name, &Gang)> {
     let gang = pod.gang.as_ref().filter(|_| !pod.deleting && (!pod.ended || pod.succeeded))?;
     Some(((pod.namespace.clone(), gang.group.clone()), gang))
@@ -156,7 +156,7 @@ impl Gangs {
         self.by_name.get(name).map_or(0, Members::succeeded)
     }
 
-    /// The gang holds nodes, but is not complete. anew: the members have just got them.
+    /// Starts the timeout of an incomplete gang that holds nodes. `anew` restarts a running one.
     pub fn start(&mut self, name: &Name, gang: &Gang, now: Instant, anew: bool) {
         let Some(members) = self.by_name.get_mut(name).filter(|members| anew || members.until.is_none()) else {
             return;
@@ -181,7 +181,7 @@ impl Gangs {
         Some(name)
     }
 
-    /// A gang has given its nodes back, so others may become complete: they get more time.
+    /// Gives the other gangs more time after one has released its nodes.
     pub fn pause(&mut self, now: Instant) {
         let later = Instant(now.0.saturating_add(PAUSE));
         while let Some((until, name)) = self.deadlines.first().filter(|(until, _)| *until < later).cloned() {

@@ -129,13 +129,11 @@ impl Nodes {
         moved || loads_changed
     }
 
-    /// No more pods are placed there.
     pub fn cordon(&mut self, at: Ordinal) {
         self.unschedulable[at.index()] = true;
         self.changed(at);
     }
 
-    /// Forget a node.
     pub fn remove(&mut self, name: &str) {
         let Some(at) = self.by_name.remove(name) else { return };
         let i = at.index();
@@ -183,12 +181,10 @@ impl Nodes {
         self.stamp[i] = self.stamp[i].wrapping_add(1).max(1);
     }
 
-    /// Count a pod on this node from now on.
     pub fn settle(&mut self, at: Ordinal, priority: i64, key: &Key) {
         self.residents[at.index()].push((priority, key.clone()));
     }
 
-    /// Stop counting a pod on this node.
     pub fn leave(&mut self, at: Ordinal, key: &Key) {
         let residents = &mut self.residents[at.index()];
         if let Some(found) = residents.iter().position(|(_, each)| each == key) {

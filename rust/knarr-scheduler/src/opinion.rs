@@ -1,4 +1,4 @@
-//! What plugins outside of this crate say about a pod.
+//! The results of external plugins for a pod.
 
 use fixedbitset::FixedBitSet;
 use knarr_value::Str;
@@ -9,7 +9,7 @@ use crate::nodes::Ordinal;
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Opinion {
     pub plugin: Str,
-    /// What is said about the nodes that it refuses.
+    /// The message for the nodes that the plugin rejects.
     pub why: Str,
     /// The nodes that fit. None: all of them.
     pub admitted: Option<FixedBitSet>,

@@ -82,7 +82,7 @@ pub struct Pod {
     pub gang: Option<Gang>,
     /// A DaemonSet controls it.
     pub of_daemon_set: bool,
-    /// What plugins outside of this crate say about it.
+    /// The results of external plugins.
     pub opinions: Option<Arc<[Opinion]>>,
     /// The pods that have the same relations to others. The scheduler sets it.
     pub family: FamilyId,
@@ -125,7 +125,7 @@ impl Pod {
         }
     }
 
-    /// A pod like this one with a number, which requests other amounts in total: cpu in millicores, memory in bytes.
+    /// Returns a copy with a numbered name and other total requests.
     #[must_use]
     pub fn numbered(&self, number: usize, milli_cpu: i64, memory: i64) -> Pod {
         let requests = Resources { milli_cpu, memory, ..self.demands.requests.clone() };
@@ -191,7 +191,7 @@ fn demands(spec: &Value) -> Demands {
     Demands {
         requests: pod_requests(spec, (0, 0)),
         nonzero: (nonzero.milli_cpu, nonzero.memory),
-        // Pods are alike whichever nodes they are on.
+        // The node name is left out, so that pods on different nodes share a class.
         placement: Placement { node_name: Str::default(), ..Placement::of(spec) },
         preferred,
         ports: host_ports(spec),

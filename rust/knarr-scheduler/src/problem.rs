@@ -1,4 +1,4 @@
-//! What an API server would refuse, for callers who have none: pods whose requests would make room, or are no amounts.
+//! Validates pods for callers without an API server. Resource requests must be quantities, and not negative.
 
 use std::fmt::{Display, Formatter};
 

@@ -102,8 +102,7 @@ impl Queue {
         }
     }
 
-    /// Takes the next pod to try. It stays known, so that `fail` can count its attempts; the caller removes it once it
-    /// is assigned.
+    /// Takes the next pod to try. It stays parked until the caller assigns and removes it.
     pub fn next(&mut self, now: Instant) -> Option<Key> {
         self.wake(now);
         let (_, key) = self.active.pop_first()?;
@@ -189,7 +188,7 @@ impl Queue {
         }
     }
 
-    /// From parked to backing off.
+    /// Moves a parked pod to the back-off queue.
     fn release(&mut self, key: &Key) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         if let State::Parked { since } = waiting.state {

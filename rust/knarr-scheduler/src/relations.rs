@@ -32,13 +32,13 @@ pub type FamilyId = usize;
 pub type TallyId = usize;
 type Labels = Vec<(Str, Str)>;
 
-/// Below this many tallies nobody looks for unused ones.
+/// Unused tallies are dropped only above this number.
 const TALLIES_MIN: usize = 1024;
 
 /// The pods that a tally counts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Pods {
-    /// Those that all of these select.
+    /// The pods that match all of these selectors.
     Selected(Vec<Who>),
     /// Those of a namespace that the selector matches. Pods that are being deleted do not count.
     Living(Str, LabelSelector),
@@ -62,9 +62,9 @@ pub struct Definition {
 pub struct Rules {
     /// Different for all rules that were ever made; 0 if there are none.
     pub serial: u64,
-    /// There must be pods in the node's domain. Empty for almost all pods, like the others.
+    /// The node's domain must contain matching pods.
     pub near: Vec<TallyId>,
-    /// If there are none anywhere, any node with the labels will do: the pod matches its own terms.
+    /// The pod matches its own terms, so it may go to any labelled node if no other pod matches.
     pub first: bool,
     /// There must be no pods that the pod's own terms exclude.
     pub apart: Vec<TallyId>,
@@ -79,7 +79,6 @@ impl Rules {
         self.near.iter().chain(&self.apart).chain(&self.unwelcome).chain(&self.spread).copied()
     }
 
-    /// Almost all pods may run anywhere.
     pub fn is_empty(&self) -> bool {
         self.tallies().next().is_none()
     }
@@ -134,7 +133,7 @@ struct Moment {
     owner: u64,
 }
 
-/// What relations depend on.
+/// The fields that the pods of a family have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     pub namespace: Str,
@@ -175,7 +174,7 @@ struct Counted {
     families: HashSet<FamilyId>,
 }
 
-/// The arguments of the two plugins.
+/// The arguments of InterPodAffinity and PodTopologySpread.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
@@ -223,7 +222,7 @@ pub struct Relations {
 }
 
 impl Relations {
-    /// The family of a pod, which has one more member now.
+    /// Adds a pod to its family, and returns the family.
     pub fn join(&mut self, pod: &Pod) -> FamilyId {
         let (namespace, labels, ties) = (pod.namespace.clone(), pod.labels.clone(), pod.ties.clone());
         let identity = Identity { namespace, labels, ties };
@@ -258,7 +257,7 @@ impl Relations {
         id
     }
 
-    /// One pod of a family is gone. It is not counted any more.
+    /// Removes a pod from its family, and drops the family if it is empty.
     pub fn part(&mut self, id: FamilyId) {
         self.families[id].members -= 1;
         if self.families[id].members > 0 {
@@ -315,7 +314,7 @@ impl Relations {
         }
     }
 
-    /// What decides where the next pod of a family may go. All tallies are up to date.
+    /// Returns the filter rules of a family, and refreshes their tallies.
     pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
         let moment = self.moment(id);
         let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
@@ -351,7 +350,7 @@ impl Relations {
         Moment { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
     }
 
-    /// What decides which of the possible nodes is best. All tallies are up to date.
+    /// Returns the scoring preferences of a family, and refreshes their tallies.
     pub fn preferences(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Preferences> {
         let moment = self.moment(id);
         let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
@@ -410,7 +409,7 @@ impl Relations {
         id
     }
 
-    /// The tally counts the family from now on, if it is one of those that it is about.
+    /// Makes the tally count the family, if its definition matches.
     fn link(&mut self, family: FamilyId, id: TallyId) {
         let counted = &mut self.tallies[id];
         let pod = &self.families[family].pod;

@@ -34,7 +34,7 @@ use preempt::{Nomination, Room};
 /// How to schedule.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Each with another name. Pods that name none of them are counted, but not scheduled.
+    /// The profiles, with distinct names. Pods that name none of them are counted, but not scheduled.
     pub profiles: Vec<Profile>,
 }
 
@@ -100,7 +100,7 @@ pub enum Outcome {
 
 /// Nodes, pods and the queue. All methods are deterministic for the given changes, times and random numbers.
 pub struct Scheduler {
-    /// With the classes of their pods.
+    /// Each profile with the classes of its pods.
     profiles: Vec<(Arc<Profile>, Classes)>,
     state: State,
     queue: Queue,
@@ -112,7 +112,7 @@ pub struct Scheduler {
     budgets: Budgets,
     /// Pods without a node, for which resources are reserved on one.
     nominated: BTreeMap<Key, Nomination>,
-    /// Their priorities.
+    /// The nominated pods by priority.
     ranks: BTreeSet<(i64, Key)>,
     gangs: Gangs,
     /// Pods with a node whose claims are not bound yet.
@@ -276,7 +276,7 @@ impl Scheduler {
             (&before.demands, before.family, before.gated, &before.gang)
                 != (&now.demands, now.family, now.gated, &now.gang)
         });
-        // we have assigned it, but the object does not contain the binding yet
+        // The pod is assumed if it was assigned here, but its object has no binding yet.
         let assumed =
             same.filter(|before| before.pod.node.is_empty() && before.pod.demands == pod.demands && !pod.gated);
         let assumed = assumed.and_then(|before| before.placed_on.clone());
@@ -323,7 +323,6 @@ impl Scheduler {
         self.wake();
     }
 
-    /// A pod is gone.
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
         let key = key_of(namespace, name);
         self.queue.remove(&key);
@@ -489,7 +488,6 @@ impl Scheduler {
         Ok(request)
     }
 
-    /// The pod is on the node from now on.
     fn count(&mut self, node: &Str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.load(at, pod, 1);
@@ -499,7 +497,6 @@ impl Scheduler {
         }
     }
 
-    /// The pod is no longer on the node.
     fn uncount(&mut self, node: &str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.load(at, pod, -1);
@@ -526,7 +523,7 @@ impl Scheduler {
         self.queue.release_parked();
     }
 
-    /// Pods that wait for others may fit now.
+    /// Requeues the pods that waited for other pods to be placed.
     fn wake(&mut self) {
         let woken = std::mem::take(&mut self.state.relations.woken);
         woken.iter().for_each(|key| self.queue.release_one(key));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 
-/// Below this many values nobody looks for those that are not in use any more.
+/// Unused values are dropped only above this number.
 const SWEEP_MIN: usize = 1024;
 
 #[derive(Clone, Debug)]

@@ -45,7 +45,6 @@ pub struct Decisions {
     pub evicted: Vec<Assignment>,
 }
 
-/// There would be two pods with this name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Twice {
     pub namespace: Str,
@@ -235,7 +234,7 @@ fn note(
     }
 }
 
-/// Returns whether there were any.
+/// Evicts the pods, and returns whether there were any.
 fn evict(
     scheduler: &mut Scheduler,
     position: &HashMap<(Str, Str), usize>,

@@ -14,7 +14,7 @@ use crate::volumes::Volumes;
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Of the pod that is being scheduled.
+    /// The profile of the pod that is being scheduled.
     pub profile: Arc<Profile>,
     pub nodes: Nodes,
     pub relations: Relations,
@@ -40,8 +40,7 @@ pub struct Request {
 }
 
 impl Request {
-    /// Its volumes or the opinions of plugins matter, which are not those of its class. So the result is not valid for
-    /// the class.
+    /// Whether volumes or external plugins affect this pod. Its result then cannot be cached for its class.
     pub fn is_special(&self) -> bool {
         !self.attaches.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
     }
@@ -53,7 +52,7 @@ impl Request {
 }
 
 impl State {
-    /// A pod came to a node (`sign` 1) or left it (-1).
+    /// Adds a pod to a node (`sign` 1) or removes it (-1).
     pub fn load(&mut self, at: Ordinal, pod: &Pod, sign: i64) {
         self.nodes.load(at, &pod.demands, sign);
         self.relations.count(&self.nodes, pod.family, at, pod.deleting, sign);

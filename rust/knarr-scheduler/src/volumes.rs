@@ -183,7 +183,8 @@ impl Volumes {
                 needs.reaches.push(Reach::Missing);
             }
         }
-        // Claims that have a node exclude the most. Then small ones are first, as in kube-scheduler.
+        // Claims with a selected node are the most restrictive and come first. Then smaller claims come first, as in
+        // kube-scheduler.
         let rank = |claim: &Claim| (self.selected_node(claim).is_none(), claim.size());
         needs.unbound.sort_by_key(|key| self.claims.get(key).map(rank));
         Ok(needs)

@@ -165,7 +165,7 @@ pub(crate) struct Class {
     /// Watchers that have read the whole log.
     caught_up: u32,
     home: Home,
-    /// Only for a class that is shared and not narrow.
+    /// Cached matches, kept only for a class that has several watchers and no index.
     pub matched: Option<Box<Matched>>,
 }
 

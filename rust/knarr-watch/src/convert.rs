@@ -18,7 +18,6 @@ pub struct Change {
     pub previous: Option<Arc<Record>>,
 }
 
-/// What a watch shows of a change.
 pub type Shown = (Kind, Arc<Record>);
 
 /// The results are in the order of the changes; None: the watch does not show this one. Errors: the watch's last frame.

@@ -60,7 +60,7 @@ pub(crate) struct Shared {
     pub store: Arc<dyn Store>,
     pub clock: Arc<dyn Clock>,
     pub limits: Limits,
-    /// At first that of `limits`.
+    /// Starts as the value in `limits`, and follows the store's quota.
     ring_bytes_max: AtomicUsize,
     wakes: Wakes,
     /// The rings contain every change up to here.
@@ -281,7 +281,7 @@ impl Hub {
                 }
             }
         });
-        // Together with the others of their connection, so that one write can send them all.
+        // Group the watchers by connection, so that one write can send all their bookmarks.
         due.sort_unstable_by_key(|(turn, _)| *turn);
         self.shared.wakes.add(due.into_iter().map(|(_, sleeper)| sleeper));
     }
@@ -315,7 +315,7 @@ impl Hub {
         for resource in resources {
             let mut state = resource.state.lock();
             self.shared.evict(&mut state.ring);
-            // Under the lock: every change up to it has reached the watchers' classes.
+            // Read under the lock, so all changes up to this revision have reached the classes.
             state.bookmarked = self.shared.seen();
             visit(&resource, &mut state, &mut wake);
             drop(state);
@@ -417,7 +417,7 @@ impl Resource {
         let entry = |change: Change| Entry::new(change.revision, change.key, change.record, change.previous, now);
         let older = changes.into_iter().map(entry).collect();
         let mut state = self.state.lock();
-        // Otherwise it has dropped something meanwhile, and there would be a gap.
+        // If the ring has evicted entries meanwhile, prepending would leave a gap.
         if state.ring.floor() == floor {
             // A position may now stand for another change than before it was evicted.
             state.occurrences = Occurrences::default();

@@ -25,7 +25,7 @@ impl Index {
         &self.field
     }
 
-    /// In order.
+    /// Returns the keys with this value, sorted.
     pub fn keys(&self, value: &str) -> Vec<Bytes> {
         self.keys.get(value).map(|keys| keys.iter().cloned().collect()).unwrap_or_default()
     }

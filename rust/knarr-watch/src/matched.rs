@@ -1,4 +1,4 @@
-//! The events of one class in a part of the ring, as a resuming watcher found them, for the next ones.
+//! Caches which ring entries match a class, so that resuming watchers share the work.
 //!
 //! All agents watch all Nodes with the same selection, which few changes match. After a failover they resume at once.
 
@@ -21,7 +21,7 @@ impl Matched {
         (covered, self.events.range(self.events.partition_point(|(position, _)| *position < start)..))
     }
 
-    /// events: all of those at these positions, in order.
+    /// Adds a range of positions. `events` must be all matches in it, in order.
     pub fn add(&mut self, covered: Range<u64>, events: &VecDeque<(u64, Kind)>) {
         if covered.start > self.covered.end || covered.end < self.covered.start {
             *self = Self { covered, events: events.clone() };

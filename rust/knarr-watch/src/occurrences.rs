@@ -31,8 +31,8 @@ struct Positions {
 }
 
 impl Occurrences {
-    /// The positions from `start` on, in order, of the changes in which a field has this value, and rarely of others.
-    /// prefix: the length of the resource's part of a key.
+    /// Returns the sorted positions, from `start` on, of the changes in which a field has this value. Hash collisions
+    /// may add others. `prefix` is the length of the resource's key prefix.
     pub fn since(&mut self, ring: &Ring, prefix: usize, start: u64, field: &str, value: &str) -> Vec<u64> {
         if start == ring.end() {
             return Vec::new();

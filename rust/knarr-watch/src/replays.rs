@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use crate::event::{Entry, Kind};
 
 const KEPT_MAX: usize = 4;
-/// After its last use.
+/// How long a replay is cached after its last use.
 const KEPT_SECONDS: u32 = 5;
 
 /// The events of one selection in a range of revisions, both ends included.

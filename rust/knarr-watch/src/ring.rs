@@ -18,7 +18,6 @@ use knarr_base::Revision;
 
 use crate::event::Entry;
 
-/// The position of a ring's first entry.
 const MIDDLE: u64 = 1 << 48;
 
 #[derive(Debug)]

@@ -44,7 +44,7 @@ pub(crate) struct Wakes(Mutex<Queue>);
 #[derive(Default)]
 struct Queue {
     sleepers: VecDeque<Sleeper>,
-    /// The task that wakes them. Without one, nothing waits.
+    /// The task that wakes the watchers. Without it, they are woken at once.
     pacer: Option<Waker>,
 }
 
@@ -86,7 +86,7 @@ impl Wakes {
     }
 }
 
-/// Wakes all others when nobody paces any more.
+/// Wakes all remaining watchers when the pacing task ends.
 struct Rest<'a>(&'a Wakes);
 
 impl Drop for Rest<'_> {

@@ -66,7 +66,7 @@ pub struct WatchSpec {
     pub timeout_seconds: u32,
 }
 
-/// A number for a user, to find the user's watches; others may have the same one.
+/// Hashes a user name, to find that user's watches. Collisions are possible.
 pub fn owner(user: &str) -> u32 {
     let mut hasher = DefaultHasher::new();
     user.hash(&mut hasher);

@@ -1,4 +1,4 @@
-//! When to look at which watcher. A tick visits those whose second has come, and passes over half a million others.
+//! A timer wheel, so that a tick visits only the watchers that are due.
 
 use std::collections::BTreeMap;
 

@@ -100,7 +100,7 @@ impl Backend {
         response.map_err(|error| error.to_string())
     }
 
-    /// Responses that are still being read go on.
+    /// Closes the pooled connections. Responses that are still being read continue.
     pub fn close_idle(&self) {
         self.kept.lock().clear();
     }

@@ -60,7 +60,7 @@ impl Aggregator {
     pub(crate) fn start(store: &dyn Store) -> Result<Arc<Self>, StoreError> {
         let aggregator = Arc::new(Self::default());
         store.subscribe(aggregator.clone());
-        // Under the store's lock, so that no older state overwrites a change.
+        // The visit holds the store's lock, so an older state cannot overwrite a change.
         store.visit(KeySpace::Cluster, PREFIX, PREFIX_END, None, &mut |key, record| {
             aggregator.update(key, Some(record));
             true

@@ -29,12 +29,12 @@ const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) struct Proxied<'a> {
     pub parts: &'a Parts,
     pub info: &'a RequestInfo<'a>,
-    /// As the client sent it.
+    /// The path as the client sent it.
     pub path: &'a str,
     pub user: &'a User,
-    /// None: this process.
+    /// None for a request from this process.
     pub peer: Option<&'a Peer>,
-    /// None: it has no limits.
+    /// None if the user is exempt from limits.
     pub client: Option<&'a Arc<Client>>,
 }
 
@@ -48,7 +48,7 @@ impl Gateway {
         on_upgrade: Option<OnUpgrade>,
     ) -> Result<Reply, Status> {
         let Proxied { parts, info, path, user, peer, client } = proxied;
-        // The other server could read such a path as another one than was authorized.
+        // The backend could resolve such a path to one that was not authorized.
         if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
             return Ok(reply::not_found(false));
         }
@@ -80,7 +80,7 @@ impl Gateway {
     }
 }
 
-/// The client's headers without its credentials and without anything that it says about who it is.
+/// Returns the client's headers without credentials and identity headers.
 fn forwarded(headers: &HeaderMap, protocol: Option<&str>, source: Option<IpAddr>) -> HeaderMap {
     let passes = |name: &HeaderName| {
         ![AUTHORIZATION, HOST].contains(name)

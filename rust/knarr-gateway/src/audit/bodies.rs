@@ -25,7 +25,6 @@ fn with_kind(api_version: &str, kind: &str, object: Value) -> Value {
     Value::Map(fields)
 }
 
-/// The object of a request as the server has understood it, without unknown fields.
 pub(super) fn understood(types: &TypeTable, api_version: &str, kind: &str, object: &Value) -> Value {
     let decoded = type_of(types, api_version, kind)
         .and_then(|id| knarr_schema::decode::decode(types, id, kind, object.clone()).ok());
@@ -40,7 +39,7 @@ pub(super) fn may_be_status(content_type: &str, chunks: &[Bytes]) -> bool {
         || (content_type.ends_with("yaml") && memchr::memmem::find(only, b"\nkind: Status\n").is_some())
 }
 
-/// None: it is no object.
+/// Returns None if the body is not an object.
 pub(super) fn decode(types: &TypeTable, content_type: &str, body: &[u8]) -> Option<Value> {
     let value = match content_type.split(';').next()? {
         "application/json" => json::from_slice(body).ok()?,
@@ -71,7 +70,7 @@ pub(super) fn status_of(response: &Value, code: u16) -> Option<Vec<u8>> {
     Some(json::to_vec(&Value::Map(status)))
 }
 
-/// Of an object, the items of a list, or the rows of a Table.
+/// Removes managedFields from an object, the items of a list, or the rows of a Table.
 pub(super) fn remove_managed_fields(object: &mut Value) {
     object.remove_path(&["metadata", "managedFields"]);
     let (list, path) = match object.str_at(&["kind"]) {

@@ -19,7 +19,7 @@ thread_local! {
     static SECOND: RefCell<(i64, String)> = const { RefCell::new((i64::MIN, String::new())) };
 }
 
-/// What a request says about itself. A request from within the process has no address.
+/// The id, URI, verb and source of a request. A request from within the process has no address.
 pub(super) struct Origin<'a> {
     pub id: &'a [u8],
     pub uri: &'a str,
@@ -163,7 +163,7 @@ impl ObjectRef {
         })
     }
 
-    /// Adds what the body says and the URL does not.
+    /// Fills in the fields that only the body has.
     pub fn complete(&mut self, object: &Value) {
         let Some(metadata) = object.get("metadata") else { return };
         for (known, field) in [

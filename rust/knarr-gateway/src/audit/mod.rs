@@ -1,4 +1,4 @@
-//! Audit events: who asked for what, and what came of it.
+//! Audit events, which record the user, the request and its result.
 //!
 //! ```text
 //!  authenticated -> policy -> Trail: RequestReceived ... ResponseStarted (streams) ... dropped: ResponseComplete

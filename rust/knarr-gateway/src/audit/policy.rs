@@ -41,7 +41,7 @@ impl Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Treatment {
     pub level: Level,
-    /// By [`Stage`].
+    /// Indexed by [`Stage`].
     pub omitted: [bool; 4],
     pub omits_managed_fields: bool,
 }
@@ -56,7 +56,7 @@ struct GroupResources {
 /// An empty list matches everything.
 #[derive(Debug)]
 struct Rule {
-    /// None: the level None.
+    /// None if the rule has the level None.
     treatment: Option<Treatment>,
     users: Vec<String>,
     groups: Vec<String>,
@@ -110,7 +110,8 @@ impl Policy {
         Self(items(policy, "rules").iter().map(rule).collect())
     }
 
-    /// None: the request is not audited. user: the sender, not whom it impersonates; None if authentication has failed.
+    /// Returns None if the request is not audited. `user` is the sender before impersonation, or None if authentication
+    /// failed.
     pub(crate) fn treatment(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<Treatment> {
         self.rule(user, request)?.treatment
     }

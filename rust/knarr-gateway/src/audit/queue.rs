@@ -13,7 +13,7 @@ pub struct Counts {
     /// All events so far, the lost ones too.
     pub events: u64,
     pub lost: u64,
-    /// Of the waiting events.
+    /// The size of the waiting events.
     pub bytes: usize,
 }
 
@@ -26,7 +26,7 @@ struct State {
 }
 
 pub struct Queue {
-    /// The backend's.
+    /// The name of the backend.
     pub name: String,
     bytes_max: usize,
     state: Mutex<State>,

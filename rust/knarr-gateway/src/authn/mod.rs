@@ -114,7 +114,8 @@ impl Gateway {
         let groups = vec!["system:unauthenticated".to_owned()];
         let user = User { name: "system:anonymous".to_owned(), groups, ..User::default() };
         if !open {
-            // Already here: later the connection counts as a user's, and some routes are open to all users.
+            // Authorize now, because the connection counts as authenticated later, and some routes are open to all
+            // users.
             self.authorize(&user, &info.attributes())?;
         }
         Ok((Arc::new(user), open))

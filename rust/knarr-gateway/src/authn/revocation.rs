@@ -49,7 +49,7 @@ pub struct Holder {
     valid_from: Arc<AtomicI64>,
 }
 
-/// What the validity of a verified certificate or token still depends on.
+/// The issuer and holder of a verified certificate or token. Either can be revoked.
 #[derive(Clone, Debug)]
 pub struct Credential {
     pub issuer: Issuer,
@@ -65,7 +65,7 @@ impl Credential {
         self.holder.as_ref().is_some_and(|holder| holder.since < holder.valid_from.load(Ordering::Relaxed))
     }
 
-    /// Whether this one is revoked at the latest when `other` is.
+    /// Whether revoking `other` also revokes this credential.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let is_earlier = |theirs: &Holder| {
             let ours = self.holder.as_ref();
@@ -75,7 +75,7 @@ impl Credential {
     }
 }
 
-/// From when the credentials of each host are valid.
+/// The time from which each host's credentials are valid.
 #[derive(Debug, Default)]
 pub struct Revocations {
     hosts: Mutex<HashMap<String, Arc<AtomicI64>>>,

@@ -224,7 +224,7 @@ pub struct Tokens {
     issuer: String,
     audiences: Vec<String>,
     keys: ArcSwap<Vec<Key>>,
-    /// The server's certificates depend on the same.
+    /// Also used for client certificates.
     pub revocations: Arc<Revocations>,
     verified: RwLock<HashMap<[u8; 32], Arc<Verified>, RandomState>>,
 }
@@ -312,8 +312,8 @@ impl Tokens {
             objects.holds(plural, namespace, &bound.name, &bound.uid, now)
         };
         let pod = claims.pod.as_ref().is_none_or(|pod| there("pods", &claims.namespace, pod));
-        // For a token with a pod, the node is only additional information. Without a pod, the token is bound to the
-        // node. So is one that a removed host may know: its pods outlast its Node for a while.
+        // The node in a pod's token is only informative. It must exist if the token has no pod, or if a removed host
+        // may know the token, because pods outlast their Node for a while.
         let is_informative = claims.pod.is_some() && !credential.is_of_former_host();
         let node = is_informative || claims.node.as_ref().is_none_or(|node| there("nodes", "", node));
         let secret = claims.secret.as_ref().is_none_or(|secret| there("secrets", &claims.namespace, secret));

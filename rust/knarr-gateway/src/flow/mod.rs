@@ -31,7 +31,7 @@ use seats::{Asked, Seat, Seats};
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
 
-/// Of a FlowSchema and its level.
+/// The uids of a FlowSchema and its priority level.
 type Uids = (HeaderValue, HeaderValue);
 
 /// Bounds of a server.
@@ -150,7 +150,7 @@ impl Flow {
 /// A request that has asked for a seat.
 pub struct Asking {
     flow: Arc<Flow>,
-    /// With the level, if it had no free seat.
+    /// The level's name is set only if it had no free seat.
     asked: Option<(Uids, Asked, Option<Arc<str>>)>,
     mutating: bool,
 }

@@ -38,7 +38,7 @@ pub struct Sorted<'t> {
 struct Schema {
     level: Arc<str>,
     uids: (HeaderValue, HeaderValue),
-    /// What separates its flows: ByUser, ByNamespace or nothing.
+    /// The distinguisher method: ByUser, ByNamespace or empty.
     flows: Str,
     rules: Vec<Rule>,
 }

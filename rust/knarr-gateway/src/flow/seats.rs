@@ -184,7 +184,6 @@ impl Seats {
         self.state.lock().levels.get(level).map_or(0, |standing| standing.dequeued)
     }
 
-    /// A request has waited too long.
     pub fn sent_away(&self) {
         self.state.lock().sent_away += 1;
     }

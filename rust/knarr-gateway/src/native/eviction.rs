@@ -1,7 +1,7 @@
 //! pods/eviction: a deletion that a PodDisruptionBudget may refuse. Source: kubernetes 1.37, `pkg/registry/core/pod/storage/eviction.go`.
 //!
-//! An eviction that a budget allows takes one off its `disruptionsAllowed` before the pod is deleted, at the revision that was read: of two
-//! at once one looks again. The controller of the budgets counts anew once it sees the pod go.
+//! An eviction decrements the budget's `disruptionsAllowed` before it deletes the pod. The write is conditional, so one
+//! of two concurrent evictions retries. The disruption controller recounts when the pod is gone.
 //!
 //! Webhooks and policies are asked about the Eviction, and not about the writes to the pod that follow from it.
 
@@ -306,7 +306,7 @@ impl Local<'_> {
             let revision = pod.str_at(&["metadata", "resourceVersion"]);
             options.set_path(&["preconditions", "resourceVersion"], revision);
         }
-        // Decided on the current pod before anything is written: if the preconditions fail, the pod stays unchanged.
+        // Check the preconditions before any write, so that a failure leaves the pod unchanged.
         if options.path(&["dryRun"]).is_some_and(|given| !given.is_empty()) {
             return self.write(Verb::Delete, (PODS, name, ""), JSON, &options).await.map(drop);
         }

@@ -48,7 +48,7 @@ struct Pair {
     port: u16,
 }
 
-/// The channels of a port have the numbers twice its position, and the next one.
+/// The port at index i uses the channels 2i and 2i + 1.
 struct Pairs {
     protocol: Protocol,
     pairs: Vec<Pair>,

@@ -70,7 +70,7 @@ pub async fn forward(
     relay(response, wanted, client).await
 }
 
-/// A backend's response as ours. wanted: the protocol to which the client asked to upgrade.
+/// Converts a backend's response for the client. `wanted` is the protocol to which the client asked to upgrade.
 pub async fn relay(
     response: http::Response<hyper::body::Incoming>,
     wanted: Option<&str>,

@@ -5,7 +5,8 @@
 //! nodeports/31000        held by default/web
 //! ```
 //!
-//! Addresses are those of the cluster's own range, then of the ranges that ServiceCIDRs hold (`service_cidr.rs`). Which one is free is looked up first; the transaction that writes the Service takes it if it still is.
+//! Addresses come from the cluster's own range first, then from the ServiceCIDRs (`service_cidr.rs`). The transaction
+//! that writes the Service checks that the chosen values are still free.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};

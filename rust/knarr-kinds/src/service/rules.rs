@@ -18,7 +18,7 @@ fn headless(ips: &[&str]) -> bool {
     ips == ["None"]
 }
 
-/// At `spec`.
+/// Validates the addresses and IP families in `spec`.
 pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.value;
     if text(spec, "type") == "ExternalName" {

@@ -41,13 +41,13 @@ impl Configurations {
         configured
     }
 
-    /// Asks the current state. None if it must be compiled first.
+    /// Reads the current state. Returns None if it must be compiled first.
     pub fn peek<T>(&self, ask: impl FnOnce(&Configured) -> T) -> Option<T> {
         let known = self.compiled.load();
         (known.change == self.change.load(Ordering::Acquire)).then(|| ask(&known.configured))
     }
 
-    /// Before the machinery serves a changed set of kinds: the objects of new ones were not readable before.
+    /// Call this when the served kinds change, because the objects of new kinds were not readable before.
     pub fn forget(&self) {
         self.change.fetch_add(1, Ordering::AcqRel);
     }

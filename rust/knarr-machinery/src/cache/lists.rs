@@ -48,7 +48,7 @@ struct Pieces {
     bytes: usize,
     /// The time of the last list request.
     second: Option<u64>,
-    /// Until when not to try again, because the kind was too large for the cache.
+    /// A kind that was too large for the cache is not tried again before this second.
     not_before: u64,
 }
 
@@ -138,7 +138,7 @@ impl Pieces {
         }
     }
 
-    /// One stale piece for all keys.
+    /// Replaces all pieces by a single stale one.
     fn forget(&mut self, entry: &KindEntry) {
         self.by_start.clear();
         self.bytes = 0;

@@ -35,7 +35,7 @@ pub(crate) struct Known {
     pub owned_at: usize,
     /// The objects that admission read, and their revisions. If one has changed, admission must run again.
     pub reads: Vec<(Bytes, Revision)>,
-    /// From the object that it stored last.
+    /// The revision of the last write.
     pub revision: AtomicU64,
 }
 

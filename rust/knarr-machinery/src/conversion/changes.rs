@@ -1,4 +1,4 @@
-//! Watches of a version that a webhook makes.
+//! Converts the events of a watch with a conversion webhook.
 
 use std::sync::Arc;
 

@@ -18,11 +18,10 @@ use crate::registry::KindEntry;
 use crate::status::Status;
 use crate::surroundings::Surroundings;
 
-/// How often to run. Most code needs a conversion or two; an apply converts what it has converted before, once for each
-/// version and back.
+/// The maximum number of runs. Most code needs one or two conversions; an apply converts to each version and back.
 const ROUNDS_MAX: usize = 20;
 
-/// What is known so far.
+/// The conversions that are done, and those that are still needed.
 #[derive(Default)]
 pub(crate) struct Learned {
     known: Vec<(Value, Kind, Value)>,

@@ -45,7 +45,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const OBJECTS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
-/// Converted records, in the order of those in the question.
+/// The converted records, in the order of the batch.
 type Answer = Arc<Result<Vec<Bytes>, Status>>;
 
 /// A batch that a webhook is being asked about, and the position of one object in it.
@@ -57,7 +57,7 @@ struct Running {
     alone: bool,
 }
 
-/// What converts objects. Watches keep it.
+/// Calls conversion webhooks and caches their results. Watches hold a reference.
 pub(crate) struct Conversions {
     webhooks: Arc<OnceLock<Arc<dyn Webhooks>>>,
     rng: Arc<Mutex<Box<dyn Rng>>>,
@@ -65,7 +65,7 @@ pub(crate) struct Conversions {
     running: Mutex<HashMap<Key, Running>>,
 }
 
-/// A batch that this task has begun. Nobody joins it any more when the task is done or given up.
+/// Unregisters a batch when its task ends or is cancelled, so that no other request joins it.
 struct Begun {
     conversions: Arc<Conversions>,
     keys: Vec<Key>,
@@ -80,7 +80,8 @@ impl Drop for Begun {
     }
 }
 
-/// A record and its places among those that were asked for. A change has the record that the next one has as its previous.
+/// A record and its positions in the input. It can occur twice: as the new state of one change, and the old state of
+/// the next.
 type Placed = (Vec<usize>, Bytes);
 
 impl Conversions {
@@ -146,8 +147,8 @@ impl Conversions {
         Ok(records)
     }
 
-    /// The same for a request. If it wants nothing but metadata, it gets that also without the webhook, with labels and
-    /// annotations as they are stored: the garbage collector must know all objects, and must not stop for one kind.
+    /// Converts records for a request. A request for metadata succeeds even if the webhook fails, with the stored
+    /// labels and annotations, because one kind must not stop the garbage collector.
     async fn shown_to(
         self: &Arc<Self>,
         accept: Accept,
@@ -161,7 +162,7 @@ impl Conversions {
         Ok(shown.unwrap_or(records))
     }
 
-    /// Prepares a question that others can join. Nothing is done before somebody waits for it.
+    /// Registers a batch that other requests can join. The webhook is called when it is first awaited.
     fn begin(
         self: &Arc<Self>,
         entry: &Arc<KindEntry>,
@@ -246,7 +247,7 @@ impl Conversions {
     }
 }
 
-/// A stored object with apiVersion and kind, in the version that it was written in. It has no revision 0.
+/// Decodes a record in the version that it was written in, with apiVersion and kind. A revision of 0 is omitted.
 fn written(entry: &KindEntry, record: &Bytes, revision: Revision) -> Result<Value, Status> {
     let (compiled, record) = (&entry.compiled, object::read(record)?);
     let mut fields = object::fields(&record, revision)?;
@@ -273,7 +274,7 @@ fn put(records: &mut [Bytes], (places, _): &Placed, converted: &Bytes) {
     places.iter().for_each(|place| records[*place] = converted.clone());
 }
 
-/// Splits the records into questions that a webhook can answer in time.
+/// Splits the records into batches that a webhook can convert in time.
 fn batches(records: Vec<Placed>) -> Vec<Vec<Placed>> {
     let mut batches: Vec<Vec<Placed>> = Vec::new();
     let mut bytes = 0;

@@ -1,5 +1,4 @@
-//! The owners of fields, if they speak of versions that a webhook converts: what a write changes is compared in the version
-//! of each owner.
+//! Updates managedFields of kinds with a conversion webhook. A write is compared in the version of each field manager.
 
 use std::sync::Arc;
 

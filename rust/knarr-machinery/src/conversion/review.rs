@@ -1,4 +1,4 @@
-//! ConversionReviews: what a webhook is asked, and whether its answer makes sense.
+//! Encodes ConversionReviews and validates the webhook's responses.
 //!
 //! A webhook may change everything but the metadata, of which it decides only labels and annotations.
 //! Source: apiextensions-apiserver `pkg/apiserver/conversion/webhook_converter.go`.
@@ -11,11 +11,11 @@ use knarr_value::{Map, Value, json, quote, value};
 
 const GROUP: &str = "apiextensions.k8s.io";
 
-/// One question. Its errors begin with the type of the first object, as if it were the only one.
+/// One request to the webhook. Its errors name the type of the first object.
 #[derive(Debug)]
 pub(super) struct Review<'a> {
     uid: &'a str,
-    /// Of the ConversionReview.
+    /// The API version of the ConversionReview.
     version: &'static str,
     /// The apiVersion that the objects shall have.
     wanted: &'a str,
@@ -55,7 +55,7 @@ impl<'a> Review<'a> {
         format!("conversion webhook for {} {why}", type_of(first))
     }
 
-    /// The converted objects. Errors: the webhook has refused, or its answer makes no sense.
+    /// Returns the converted objects. Errors: the webhook refused, or its response is invalid.
     pub fn read(&self, answer: &[u8]) -> Result<Vec<Value>, String> {
         let failed = |why: &str| self.error(&format!("failed: {why}"));
         let review = json::from_slice(answer).map_err(|error| failed(&error.to_string()))?;

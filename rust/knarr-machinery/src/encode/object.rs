@@ -35,7 +35,7 @@ pub(crate) fn value(entry: &KindEntry, record: &Record) -> Result<Value, Status>
 pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     let record = read(bytes)?;
     if let Some(version) = entry.converted().and_then(|custom| custom.converted_from(record.version())) {
-        // `Machinery::shown` comes first.
+        // The caller must convert the record to the request's version first.
         return Err(Status::internal(format_args!("an object of version {version} was read without its webhook")));
     }
     let stored = record.to_value(revision).map_err(damaged)?;
@@ -80,7 +80,7 @@ pub(crate) fn stored_value(entry: &KindEntry, bytes: &[u8], revision: Revision) 
     })
 }
 
-/// The object as clients know it, beginning with its type.
+/// Returns the object with kind and apiVersion as its first fields.
 pub(crate) fn typed(kind: &Kind, object: &Value) -> Value {
     let fields = object.as_map();
     let mut whole = Map::with_capacity(fields.map_or(0, Map::len) + 2);

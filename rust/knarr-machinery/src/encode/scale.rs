@@ -22,7 +22,7 @@ pub(crate) fn scale_of(scale: &ScaleDoc, object: &Value) -> Value {
     status.insert("replicas", replicas(&scale.status_replicas));
     let selector = at(&scale.selector).and_then(|selector| match selector {
         Value::Map(labels) if scale.labels => Some(LabelSelector::from_labels(labels).to_string()),
-        // Custom objects have the text itself.
+        // Custom objects store the selector as a string.
         Value::Str(text) => Some(text.to_string()),
         selector => LabelSelector::from_value(selector).ok().map(|selector| selector.to_string()),
     });

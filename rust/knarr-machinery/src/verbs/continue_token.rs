@@ -7,7 +7,7 @@ use knarr_value::{Value, value};
 
 use crate::status::Status;
 
-/// Where a list goes on.
+/// The position at which a list continues.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Continue {
     /// The revision of the first page; negative for a list that continues with the current state.

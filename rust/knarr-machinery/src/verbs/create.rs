@@ -160,7 +160,7 @@ struct Draft {
     asked: Asked,
 }
 
-/// From a decoded object to one that can be stored.
+/// Turns a decoded object into one that can be stored.
 async fn complete(
     machinery: &Machinery,
     request: &Request,

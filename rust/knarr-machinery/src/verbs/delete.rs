@@ -46,7 +46,7 @@ struct DeleteOptions {
 }
 
 impl DeleteOptions {
-    /// Puts what the body has said into the options of the request, for webhooks.
+    /// Copies these options into those of the request, where webhooks see them.
     fn show(&self, shown: &mut Options) {
         shown.dry_run = if self.dry_run { vec!["All".into()] } else { Vec::new() };
         shown.grace_period_seconds = self.grace_period_seconds;

@@ -306,7 +306,7 @@ fn collect(machinery: &Machinery, entry: &KindEntry, selection: &Selection, plan
     Ok(Listed { records, meta })
 }
 
-/// Only copies the records, because a writer may be waiting.
+/// Must only copy the record, because a writer may be waiting for the lock.
 type Take<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> Result<(), Status> + 'a;
 
 fn read(

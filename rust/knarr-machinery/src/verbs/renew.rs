@@ -42,7 +42,6 @@ fn only_place(text: &[u8], field: &str) -> Option<usize> {
     places(text, field).first().copied().filter(|_| once)
 }
 
-/// The time, if its format is the one in which it would be stored.
 fn canonical(time: &str) -> bool {
     Timestamp::parse(time).is_ok_and(|read| read.rfc3339_micros() == time)
 }
@@ -139,7 +138,7 @@ fn known(machinery: &Machinery, request: &Request, written: &Written) -> Option<
     let at = [only_place(text, "resourceVersion")?, only_place(text, field)?];
     let time = value.str_at(&entry.compiled.renewed.iter().map(Str::as_str).collect::<Vec<_>>());
     let [renewed_at] = places(&written.stored, field)[..] else { return None };
-    // In the entry of the last owner, because the name does not occur after it.
+    // The last "time" belongs to the last entry of managedFields.
     let owned_at = places(&written.stored, "time").last().copied()?;
     if !canonical(time) || !written.stored[renewed_at..].starts_with(time.as_bytes()) {
         return None;

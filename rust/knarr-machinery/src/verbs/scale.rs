@@ -228,7 +228,7 @@ fn owned_by_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, object: &
         entry.remove_path(&["time"]); // lost in the conversion through the Scale, as in Kubernetes
         entries.push(entry);
     }
-    // Applies come first; within each, the older.
+    // Sort applies before updates, and older entries first.
     entries.sort_by(|a, b| {
         let order = |entry: &Value| (entry.str_at(&["operation"]).to_owned(), entry.str_at(&["time"]).to_owned());
         order(a).cmp(&order(b))

@@ -84,7 +84,7 @@ async fn retry(
         warnings.truncate(said);
         let Some(record) = current else {
             match create_instead(machinery, request, source, options, warnings).await {
-                // Somebody was faster, so it is an update after all.
+                // Another request has created the object meanwhile, so update it.
                 Err(status) if status.reason == "AlreadyExists" && !options.dry_run => {
                     current = machinery.get_record(&key)?;
                     continue;

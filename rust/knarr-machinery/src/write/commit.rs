@@ -44,7 +44,7 @@ pub(crate) struct Reads {
 pub(crate) type Found = Vec<(Read, Option<Arc<Value>>)>;
 
 impl Reads {
-    /// Nothing read yet, for a write that was requested.
+    /// Returns an empty read set for a request.
     pub fn of(request: &Request) -> Self {
         Self { term: request.options.term, writer: Writer::of(&request.user), ..Self::default() }
     }

@@ -24,7 +24,6 @@ use crate::write::commit::{Extra, Reads};
 /// The most pods that a write compares one by one. The rest of the transaction is left to other conditions.
 const LAPSED_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
-/// The counter value in a record.
 pub(crate) fn stands_at(record: &Record) -> i64 {
     std::str::from_utf8(&record.value).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }

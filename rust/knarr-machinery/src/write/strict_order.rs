@@ -21,7 +21,7 @@ struct Container {
 
 /// body: valid JSON. errors: such as `unknown field "spec.x"`.
 pub(crate) fn sort(body: &[u8], errors: &mut [String]) {
-    // For each quoted path, where its key is first and second.
+    // The offsets of the first two occurrences of each quoted path.
     let mut places: BTreeMap<String, Vec<usize>> =
         errors.iter().map(|error| (quoted_path(error).to_owned(), Vec::new())).collect();
     each_key(body, |path, at| {

@@ -27,7 +27,7 @@ pub struct Subject<'a> {
     pub operation: admission::Operation,
     pub resource: admission::Resource,
     pub subresource: &'a str,
-    /// Of the object in the request.
+    /// The kind of the object in the request.
     pub kind: admission::Kind,
     pub namespace: &'a str,
     pub name: &'a str,
@@ -155,7 +155,7 @@ impl<'a> View<'a> {
             value.set_path(&scale.spec_replicas.split('.').collect::<Vec<_>>(), replicas);
             return Ok(());
         }
-        // Who owns a field is not for webhooks to say.
+        // Webhooks cannot change managedFields.
         let owners = value.remove_path(&["metadata", "managedFields"]);
         *value = shown;
         match owners {

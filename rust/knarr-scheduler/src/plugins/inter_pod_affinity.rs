@@ -17,7 +17,7 @@ use crate::tally::Among;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Who {
     namespaces: Vec<Str>,
-    /// Namespaces with these labels, too.
+    /// Selects further namespaces by their labels.
     namespaces_with: LabelSelector,
     labels: LabelSelector,
 }
@@ -101,7 +101,7 @@ pub fn terms(spec: &Value, namespace: &str) -> Vec<Carried> {
     found
 }
 
-/// What a pod's own required terms, and those of others, need to know.
+/// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
 pub fn rules(relations: &mut Relations, pod: &Identity, rules: &mut Rules) {
     let of = |role: Role| pod.ties.terms.iter().filter(move |term| term.role == role);
     let near: Vec<Who> = of(Role::Near).map(|term| term.who.clone()).collect();
@@ -118,7 +118,7 @@ pub fn rules(relations: &mut Relations, pod: &Identity, rules: &mut Rules) {
     rules.unwelcome.extend(excluding.into_iter().map(|(_, tally)| tally));
 }
 
-/// The same for preferences.
+/// Adds the tallies for preferred terms.
 pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identity, preferences: &mut Preferences) {
     for term in &pod.ties.terms {
         if let Role::Prefers(weight) = term.role {
@@ -138,7 +138,7 @@ pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identit
     }
 }
 
-/// There is no pod yet that the pod must be near to, and it may be the first one itself.
+/// Whether no pod matches the affinity terms yet, and this pod matches them itself.
 fn is_first(relations: &Relations, rules: &Rules) -> bool {
     rules.first && rules.near.iter().all(|id| relations.tally(*id).0.total == 0)
 }

@@ -56,7 +56,7 @@ pub enum Reason {
     NotApart,
     Unwelcome,
     Devices,
-    /// What a plugin outside of this crate says.
+    /// The message of an external plugin.
     Other(Str),
 }
 
@@ -148,7 +148,7 @@ pub fn load_filter(state: &State, at: Ordinal, request: &Request) -> bool {
         && request.refusal(at).is_none()
 }
 
-/// Why a node does not fit: what the first plugin says that excludes it. Empty: it fits.
+/// Returns the reasons of the first plugin that rejects the node, or none if it fits.
 pub fn reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
     let State { profile, nodes, relations, .. } = state;
     let Request { demands, rules, .. } = request;
@@ -175,7 +175,7 @@ pub fn reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
     enabled.map(|(plugin, ..)| of(*plugin)).find(|reasons| !reasons.is_empty()).unwrap_or_else(others)
 }
 
-/// Scores from 0 to their highest mapped to 0..100, turned round where fewer is better. Source: `DefaultNormalizeScore`.
+/// Scales scores to 0..100, and inverts them if `reverse` is set. Source: `DefaultNormalizeScore`.
 pub fn normalize(scores: &mut [i64], reverse: bool) {
     let highest = scores.iter().copied().max().unwrap_or(0).max(0);
     if highest == 0 {

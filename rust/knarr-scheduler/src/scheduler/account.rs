@@ -1,4 +1,4 @@
-//! The account of a decision: what each node's filters and scores said when it was made.
+//! Explains a decision by the filter results and scores of each node.
 
 use std::sync::Arc;
 
@@ -31,12 +31,12 @@ pub struct Account {
 }
 
 impl Scheduler {
-    /// Keeps an account of the next decision about this pod.
+    /// Requests an explanation of the next decision about this pod.
     pub fn watch(&mut self, namespace: &str, name: &str) {
         (self.watched, self.account) = (Some(key_of(namespace, name)), None);
     }
 
-    /// The account of the last decision about the watched pod.
+    /// Takes the explanation of the last decision about that pod.
     pub fn account(&mut self) -> Option<Account> {
         self.account.take()
     }

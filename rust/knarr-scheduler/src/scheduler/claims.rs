@@ -46,7 +46,7 @@ impl Scheduler {
         self.state.volumes.reserve(unbound, self.state.nodes.host(at))
     }
 
-    /// The pod leaves the queue. together: it is bound only when its gang is.
+    /// Takes an assigned pod out of the queue. With `together`, it is bound only when its gang is.
     pub(super) fn assign(
         &mut self,
         key: Key,

@@ -60,7 +60,6 @@ impl Scheduler {
         self.profiles.first().map(|(profile, _)| profile.name.clone()).unwrap_or_default()
     }
 
-    /// Whether a pod of this name is known.
     pub fn knows(&self, namespace: &str, name: &str) -> bool {
         self.pods.contains_key(&super::key_of(namespace, name))
     }

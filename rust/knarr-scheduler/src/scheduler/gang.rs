@@ -60,7 +60,7 @@ impl Scheduler {
             return self.hold(std::slice::from_ref(next), next, &why, now);
         }
         let (mut placed, mut lacking, mut why) = (Vec::new(), waiting, String::new());
-        // Some may have to be near others that come after them.
+        // Repeat, because a member may have affinity to one that is placed later.
         let mut before = usize::MAX;
         while !lacking.is_empty() && lacking.len() < before {
             before = lacking.len();
@@ -154,7 +154,7 @@ impl Scheduler {
         outcomes
     }
 
-    /// The other members that were to be bound together with one that is not: they are tried again.
+    /// Requeues the other members after the binding of one has failed.
     pub(super) fn part(&mut self, together: &Together, now: Instant) {
         let of_gang = |binding: &Binding| binding.together.as_ref().is_some_and(|each| each.name == together.name);
         let mut others: Vec<Key> =
@@ -163,7 +163,7 @@ impl Scheduler {
         others.iter().for_each(|key| self.give_back(key, now));
     }
 
-    /// The pods wait until something changes. next: the one that the queue has given out.
+    /// Parks the pods until something changes. `next` is the one that was taken from the queue.
     fn hold(&mut self, keys: &[Key], next: &Key, why: &str, now: Instant) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
         for key in keys {

@@ -22,7 +22,7 @@ const FEASIBLE_MIN: usize = 100;
 /// With very many nodes, at least this percentage is checked (`minFeasibleNodesPercentageToFind`).
 const FEASIBLE_PERCENT_MIN: usize = 5;
 
-/// The lists of one decision, kept for the next one.
+/// Buffers that are reused between decisions.
 #[derive(Debug, Default)]
 pub(super) struct Scratch {
     open: FixedBitSet,
@@ -100,7 +100,6 @@ impl Scheduler {
         Ok(self.best())
     }
 
-    /// What a verdict about this pod depends on.
     pub(super) fn moment(&self, request: &Request) -> Moment {
         let (rules, changes) = (request.rules.serial, self.state.relations.changes(&request.rules));
         Moment { openings: self.openings, rules, changes }
@@ -227,8 +226,7 @@ impl Scheduler {
 /// In place of a score: the node has no room.
 const FULL: i32 = i32::MIN;
 
-/// What the load of a node means for a class: the weighted scores, or `FULL`. Computed again only after the load has
-/// changed.
+/// Returns the cached score of a node's load for a class, or `FULL`.
 #[inline(always)]
 fn rate(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
     let (known, score) = class.scores[at.index()];
@@ -256,7 +254,7 @@ fn by_load(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> 
 
 const BITS: usize = usize::BITS as usize;
 
-/// The set bits, beginning with `start` and going round. A decision spends most of its time here.
+/// Iterates over the set bits from `start`, and wraps around. A decision spends most of its time here.
 pub(super) fn around(set: &FixedBitSet, start: usize) -> Around<'_> {
     let words = set.as_slice();
     let start = if start / BITS < words.len() { start } else { 0 };

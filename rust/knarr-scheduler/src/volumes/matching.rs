@@ -36,7 +36,7 @@ impl Volumes {
         self.classes.get(&claim.class).is_some_and(Class::provisions).then_some(node)
     }
 
-    /// taken: by the pod's other claims.
+    /// Finds an existing volume for a claim. `taken` are those that the pod's other claims have chosen.
     fn existing(
         &self,
         key: &ClaimName,

@@ -128,7 +128,7 @@ pub struct Key {
 
 enum Public {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
-    /// With the only algorithm for its curve.
+    /// An elliptic-curve key, and the only algorithm for its curve.
     Curve(&'static str, UnparsedPublicKey<Vec<u8>>),
 }
 

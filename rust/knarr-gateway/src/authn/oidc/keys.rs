@@ -21,13 +21,12 @@ use super::jwt::{Jwt, Key};
 use crate::proxy::locate::Address;
 use crate::{log, outbound};
 
-/// Between two fetches that nobody asked for. A key that the provider has withdrawn works for at most this long.
+/// A key that the provider has withdrawn works for at most this long.
 const REFRESH: Duration = Duration::from_secs(300);
-/// The same after a failure.
 const RETRY: Duration = Duration::from_secs(10);
 /// The least time between two fetches. Anybody can cause one, with a token that names an unknown key.
 const PAUSE: Duration = Duration::from_secs(1);
-/// For both documents together.
+/// The timeout for the discovery document and the keys together.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for new keys.
 const WAIT: Duration = Duration::from_secs(10);
@@ -48,7 +47,7 @@ pub struct Source {
 struct Fetched {
     count: u64,
     keys: Arc<Vec<Key>>,
-    /// Of the last one; empty if it succeeded.
+    /// The error of the last fetch; empty if it succeeded.
     error: String,
 }
 

@@ -1,4 +1,4 @@
-//! From the claims of a verified token to a user: the mappings and validation rules of one `jwt` entry.
+//! Maps the claims of a verified token to a user, by the mappings and validation rules of one `jwt` entry.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ impl Cel {
         self.evaluate(input, "a string", text)
     }
 
-    /// Without empty strings.
+    /// Evaluates to a list of strings, and drops the empty ones.
     fn strings(&self, input: &Value) -> Result<Vec<String>, String> {
         let mut found = self.evaluate(input, "a string or a list of strings", |result| match result {
             Val::Null => Some(Vec::new()),

@@ -37,7 +37,7 @@ pub struct Configuration {
     anonymous: Option<Anonymous>,
 }
 
-/// Where requests without credentials get a user.
+/// The paths on which anonymous requests are allowed.
 enum Anonymous {
     Everywhere,
     Paths(Vec<String>),
@@ -165,7 +165,7 @@ impl Login {
         }
     }
 
-    /// The same for a TokenReview, with those of `audiences` that the token is for. It is only for the API server.
+    /// Authenticates a token for a TokenReview. Also returns which of `audiences` belong to the API server.
     pub(crate) async fn review(
         &self,
         token: &str,
