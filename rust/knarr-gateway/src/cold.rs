@@ -10,13 +10,13 @@ use http::{HeaderName, HeaderValue};
 use knarr_base::{BoxFuture, User};
 use parking_lot::Mutex;
 
-use crate::body::ReplyBody;
-use crate::clients::is_control_plane;
-use crate::reply::{JSON, Reply, reply};
+use crate::limits::clients::is_control_plane;
+pub use crate::limits::shares::Reservation;
+use crate::limits::shares::Shares;
 use crate::request_info::{RequestInfo, ResourcePath};
-pub use crate::shares::Reservation;
-use crate::shares::Shares;
-use crate::stream::StreamReader;
+use crate::wire::body::ReplyBody;
+use crate::wire::reply::{JSON, Reply, reply};
+use crate::wire::stream::StreamReader;
 
 /// A request in the form that a cold route receives.
 #[derive(Clone, Debug)]

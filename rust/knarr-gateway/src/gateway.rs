@@ -11,28 +11,28 @@ use knarr_store::{KeySpace, StoreError};
 use knarr_value::{FieldSelector, Value, stored};
 use tokio::sync::watch;
 
-use crate::access;
 use crate::aggregator::Aggregator;
 use crate::audit::{self, Audit};
 use crate::authn::oidc::Login;
 use crate::authn::token::{Signer, Tokens};
-use crate::body::WatchFigures;
-use crate::clients::Clients;
+use crate::authz::access;
+use crate::authz::escalation::EscalationGuard;
+use crate::authz::feed::AuthzFeed;
 use crate::cold::ColdRoutes;
+use crate::conn::listen;
+use crate::conn::tls::ServerTls;
 use crate::definitions::Definitions;
-use crate::escalation::EscalationGuard;
-use crate::feed::AuthzFeed;
 use crate::flow::{Flow, FlowLimits};
 use crate::health::Health;
-use crate::listen;
+use crate::limits::clients::Clients;
+use crate::limits::offload::Offload;
+use crate::limits::response_budget::Unread;
+use crate::long_polls::Polls;
 use crate::metrics::{Metrics, head};
-use crate::offload::Offload;
-use crate::polls::Polls;
 use crate::proxy::kubelet::Kubelets;
 use crate::statics::Statics;
-use crate::tls::ServerTls;
-use crate::unread::Unread;
 use crate::webhooks::Caller;
+use crate::wire::body::WatchFigures;
 
 /// The configuration of a server.
 pub struct Config {
@@ -118,7 +118,7 @@ pub struct Gateway {
     pub(crate) anonymous_paths: Vec<String>,
     pub(crate) body_bytes_max: usize,
     pub(crate) request_timeout: Duration,
-    pub(crate) request_ids: crate::ids::RequestIds,
+    pub(crate) request_ids: crate::audit::ids::RequestIds,
 }
 
 /// The stored objects, for the node authorizer.
@@ -190,7 +190,7 @@ impl Gateway {
             anonymous_paths: config.anonymous_paths,
             body_bytes_max: config.body_bytes_max,
             request_timeout: config.request_timeout,
-            request_ids: crate::ids::RequestIds::new(),
+            request_ids: crate::audit::ids::RequestIds::new(),
         }))
     }
 

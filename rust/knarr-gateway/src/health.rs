@@ -8,7 +8,7 @@ use knarr_metrics::{Family, head, process, sample};
 use parking_lot::RwLock;
 
 use crate::query::Query;
-use crate::reply::{self, Reply, text};
+use crate::wire::reply::{self, Reply, text};
 
 /// A header of /readyz that tells a forwarder by which factor to lengthen its probe interval.
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");

@@ -17,10 +17,10 @@ use knarr_authz::{Attributes, Target};
 use knarr_base::{Revision, Term, User};
 use knarr_machinery::Status;
 
-use crate::duration;
 use crate::gateway::Gateway;
 use crate::query::Query;
-use crate::reply::{JSON, Reply, reply};
+use crate::wire::reply::{JSON, Reply, reply};
+use crate::wire::timeout;
 use crate::{body::ReplyBody, reply as replies};
 
 pub const PATH: &str = "/knarr/v1/leadership";
@@ -57,7 +57,7 @@ impl Gateway {
         let Ok(known) = known.map(Term) else {
             return replies::status(&Status::bad_request("known must be the number of a term"));
         };
-        let wait = match duration::timeout(query) {
+        let wait = match timeout::timeout(query) {
             Ok(asked) => {
                 self.leads(known, asked.filter(|asked| !asked.is_zero()).map_or(WAIT, |asked| asked.min(WAIT)))
             }

@@ -207,7 +207,7 @@ mod tests {
     use knarr_machinery::Status;
 
     use super::*;
-    use crate::reply::{self, is_terminated, rejection};
+    use crate::wire::reply::{self, is_terminated, rejection};
 
     #[test]
     fn requests_are_counted_by_resource_and_code() {

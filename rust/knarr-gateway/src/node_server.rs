@@ -23,17 +23,17 @@ use tokio::sync::watch;
 use x509_parser::time::ASN1Time;
 
 use crate::authn::revocation::Revocations;
-use crate::body::{BodyError, ReplyBody};
-use crate::clients::host;
 use crate::cold::{ColdReply, ColdRequest};
-use crate::listen::{self, Peer, PeerCertificate};
+use crate::conn::listen::{self, Peer, PeerCertificate};
+use crate::conn::tls::ServerTls;
+use crate::limits::clients::host;
+use crate::limits::shares::Shares;
 use crate::log;
 use crate::query::{self, Query};
-use crate::reply::{self, Reply, reply, text};
-use crate::shares::Shares;
-use crate::stream::StreamReader;
-use crate::tls::ServerTls;
-use crate::upgrade::{self, splice};
+use crate::wire::body::{BodyError, ReplyBody};
+use crate::wire::reply::{self, Reply, reply, text};
+use crate::wire::stream::StreamReader;
+use crate::wire::upgrade::{self, splice};
 
 /// Maximum size of a request body; no path needs a large one.
 const BODY_BYTES_MAX: usize = 1 << 20;

@@ -22,30 +22,30 @@ use knarr_base::User;
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 use knarr_store::KeySpace;
 
-use crate::account::{Account, in_turns};
 use crate::aggregator::proxy::Proxied;
 use crate::audit::{self, Arrival, Trail, Verdict};
 use crate::authn::impersonate::impersonate;
-use crate::body::{ReplyBody, WatchBody};
-use crate::clients::{self, Client};
 use crate::cold::ColdRequest;
-use crate::duration;
+use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
 use crate::health;
 use crate::leadership;
-use crate::listen::{Peer, PeerCertificate};
+use crate::limits::account::{Account, in_turns};
+use crate::limits::clients::{self, Client};
+use crate::limits::offload;
+use crate::limits::stream_usage;
 use crate::log;
-use crate::messages;
 use crate::metrics::Labels;
-use crate::negotiate;
-use crate::offload;
 use crate::proxy;
-use crate::reply::{self, AUDIT_ID, Reply, reply};
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::route::{self, Route};
-use crate::stream_usage;
-use crate::upgrade;
-use crate::upload::Upload;
+use crate::wire::body::{ReplyBody, WatchBody};
+use crate::wire::negotiate;
+use crate::wire::reply::{self, AUDIT_ID, Reply, reply};
+use crate::wire::timeout;
+use crate::wire::upgrade;
+use crate::wire::upload::Upload;
+use crate::wire::websocket_body;
 
 /// How long a request waits for a leader.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(4);
@@ -282,7 +282,7 @@ impl Gateway {
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
             || info.resource.as_ref().is_some_and(route::is_proxied);
-        let limit = match duration::timeout(&call.info.query) {
+        let limit = match timeout::timeout(&call.info.query) {
             // Only until the stream starts; it waits only for the store and the node.
             _ if long_running => Duration::MAX,
             // Zero, and values above the limit, mean the default.
@@ -380,7 +380,7 @@ impl Gateway {
                     if call.info.verb != "watch" {
                         return reply;
                     }
-                    return messages::watch(&call.parts.headers, upgrade, reply);
+                    return websocket_body::watch(&call.parts.headers, upgrade, reply);
                 }
                 Route::Node => {
                     if let Err(denied) = Box::pin(self.authorize_session(&call.user, call.info)).await {

@@ -7,10 +7,10 @@ use hashbrown::HashMap;
 use http::header::{CACHE_CONTROL, ETAG, HeaderMap, HeaderValue, IF_NONE_MATCH, VARY};
 use parking_lot::Mutex;
 
-use crate::body::ReplyBody;
-use crate::negotiate;
 use crate::query::Query;
-use crate::reply::{Reply, reply};
+use crate::wire::body::ReplyBody;
+use crate::wire::negotiate;
+use crate::wire::reply::{Reply, reply};
 
 /// One representation of a document.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl Statics {
         };
         let Some(document) = chosen else {
             let accepted = offers.collect::<Vec<_>>().join(", ");
-            return Some(crate::reply::status(&knarr_machinery::Status::not_acceptable(&accepted)));
+            return Some(crate::wire::reply::status(&knarr_machinery::Status::not_acceptable(&accepted)));
         };
         let quoted = format!("\"{}\"", document.etag);
         let tagged = !document.etag.is_empty();

@@ -16,8 +16,9 @@ use knarr_value::quote;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
+use crate::conn::outbound;
+use crate::conn::tls;
 use crate::proxy::locate::{self, Address};
-use crate::{outbound, tls};
 
 /// Go's client keeps idle connections for 90 s, and its server keeps them indefinitely.
 const IDLE: Duration = Duration::from_secs(60);

@@ -13,9 +13,9 @@ use knarr_store::{Cmp, Compare, KeySpace, Op, Record, Txn};
 use knarr_value::{Value, stored};
 
 use crate::encode::object;
-use crate::lapsed::Lapsed;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
+use crate::released_usage::Lapsed;
 use crate::status::Status;
 use crate::write::allocate::key_of;
 use crate::write::commit::{Extra, Reads};

@@ -12,6 +12,7 @@
 //!
 //! Start reading at `dispatch`, then `verbs/create`, the longest path.
 
+mod admission_context;
 mod audit;
 mod cache;
 mod conversion;
@@ -19,21 +20,19 @@ mod counters;
 mod dispatch;
 mod encode;
 mod expiry;
-mod forms;
 pub mod hooks;
-mod lapsed;
 mod live_bytes;
 pub mod machinery;
 mod quota;
 pub mod registry;
+mod released_usage;
 pub mod request;
 mod reserve;
 pub mod status;
-mod surroundings;
 mod terminating;
 mod verbs;
+mod versions;
 mod write;
-mod written;
 
 pub use hooks::{Guard, HookAnswer, HookCall, Hooks, NoHooks, Received, Webhooks};
 pub use machinery::{Machinery, Parts};

@@ -10,8 +10,8 @@ use knarr_schema::{CompiledKind, Custom};
 use knarr_value::{Str, Value};
 use knarr_watch::ResourceId;
 
-use crate::forms::Forms;
 use crate::status::Resource;
+use crate::versions::Forms;
 
 /// The field with an index for lists, for kinds that can be selected by it.
 pub(crate) const LOOKED_UP: &str = "spec.nodeName";

@@ -8,7 +8,7 @@ use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
 use crate::gang::Gang;
-use crate::opinion::Opinion;
+use crate::plugin_result::Opinion;
 use crate::plugins::volume_restrictions::{Disk, disks};
 use crate::plugins::{image_locality, inter_pod_affinity, pod_topology_spread};
 use crate::relations::{FamilyId, Ties};

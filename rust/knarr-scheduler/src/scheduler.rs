@@ -1,7 +1,7 @@
 //! The scheduling cycle: chooses a node for the next pod, or says why none fits.
 
-mod account;
 mod claims;
+mod explanation;
 mod fork;
 mod gang;
 mod place;
@@ -18,16 +18,16 @@ use crate::HashMap;
 use crate::budgets::Budgets;
 use crate::class::Classes;
 use crate::gang::Gangs;
+use crate::interner::Shared;
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::{Demands, Pod};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
 use crate::relations::Ties;
-use crate::shared::Shared;
 use crate::state::{Request, State};
 use crate::volumes::{Reservation, Volumes};
-pub use account::{Account, Seen};
 use claims::Binding;
+pub use explanation::{Account, Seen};
 use place::Scratch;
 use preempt::{Nomination, Room};
 

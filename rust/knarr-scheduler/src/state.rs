@@ -6,7 +6,7 @@ use knarr_value::Str;
 
 use crate::attachments::{Attachment, ClaimName};
 use crate::nodes::{Nodes, Ordinal};
-use crate::opinion::Opinion;
+use crate::plugin_result::Opinion;
 use crate::pod::{Demands, Pod};
 use crate::profile::Profile;
 use crate::relations::{FamilyId, Relations, Rules};

@@ -17,10 +17,10 @@ use knarr_store::Record;
 use knarr_value::stored::StoredRef;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::changed::{ChangedFields, Comparison};
+use crate::changed_fields::{ChangedFields, Comparison};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
-use crate::matched::Matched;
+use crate::match_cache::Matched;
 use crate::occurrences::NAME;
 use crate::wheel::Place;
 

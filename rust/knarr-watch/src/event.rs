@@ -6,7 +6,7 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_store::Record;
 
-use crate::changed::ChangedFields;
+use crate::changed_fields::ChangedFields;
 
 /// What a change means for one watcher. The same change may be `Added` for a watcher whose selection the object enters,
 /// `Modified` for one that saw it before, and `Deleted` for one whose selection it leaves.

@@ -17,7 +17,7 @@ use crate::index::Index;
 use crate::occurrences::Occurrences;
 use crate::replays::Replays;
 use crate::ring::Ring;
-use crate::wakes::{Sleeper, Wakes};
+use crate::wake_queue::{Sleeper, Wakes};
 use crate::watcher::{WatchSpec, Watcher};
 use crate::wheel::Wheel;
 

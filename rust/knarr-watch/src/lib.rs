@@ -16,7 +16,7 @@
 //!
 //! Start reading at [`hub`], then `watcher`.
 
-mod changed;
+mod changed_fields;
 mod class;
 mod convert;
 mod encoding;
@@ -24,15 +24,15 @@ mod event;
 mod hub;
 mod index;
 mod labels;
-mod matched;
+mod match_cache;
 mod occurrences;
 mod replays;
 mod ring;
-mod wakes;
+mod wake_queue;
 mod watcher;
 mod wheel;
 
-pub use changed::ChangedFields;
+pub use changed_fields::ChangedFields;
 pub use convert::{Change, Convert, Converted, Shown};
 pub use encoding::{EncodeJob, Worker};
 pub use event::{Encoder, EncodingId, HubEvent, Kind};

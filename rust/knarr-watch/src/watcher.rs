@@ -18,7 +18,7 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_store::Record;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::changed::ChangedFields;
+use crate::changed_fields::ChangedFields;
 use crate::class::{Selection, Slot};
 use crate::convert::{Convert, Converting, Shown};
 use crate::encoding::{EncodeJob, Encoding, Failed, Worker};

@@ -15,10 +15,12 @@ use knarr_value::Value;
 use parking_lot::Mutex;
 use rustls::sign::CertifiedKey;
 
+use crate::conn::outbound;
+use crate::conn::tls;
 use crate::proxy::kubelet::Outgoing;
 use crate::proxy::locate::{self, Address};
-use crate::upload::Upload;
-use crate::{outbound, tls, upgrade};
+use crate::wire::upgrade;
+use crate::wire::upload::Upload;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an unused connection is kept. Servers that are built on k8s.io/apiserver close them after 90 seconds.

@@ -28,9 +28,9 @@ use knarr_value::stored;
 use rustls::sign::CertifiedKey;
 
 use self::backend::Backend;
+use crate::conn::tls::{self, TlsError};
 use crate::request_info::RequestInfo;
-use crate::tls::{self, TlsError};
-use crate::upload::Upload;
+use crate::wire::upload::Upload;
 
 /// The prefix of the keys of APIServices.
 pub(crate) const PREFIX: &[u8] = b"apiregistration.k8s.io/apiservices/";

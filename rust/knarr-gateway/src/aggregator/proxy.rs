@@ -12,16 +12,16 @@ use knarr_machinery::Status;
 
 use super::backend::Backend;
 use super::identity::identify;
-use crate::clients::Client;
+use crate::conn::listen::Peer;
 use crate::gateway::Gateway;
-use crate::listen::Peer;
+use crate::limits::clients::Client;
+use crate::limits::stream_usage;
 use crate::proxy::kubelet;
 use crate::proxy::raw::{self, end_to_end};
-use crate::reply::{self, Reply};
 use crate::request_info::RequestInfo;
-use crate::stream_usage;
-use crate::upgrade;
-use crate::upload::Upload;
+use crate::wire::reply::{self, Reply};
+use crate::wire::upgrade;
+use crate::wire::upload::Upload;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 

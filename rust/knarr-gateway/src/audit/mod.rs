@@ -12,8 +12,10 @@
 
 mod bodies;
 mod event;
+pub(crate) mod ids;
 pub mod policy;
 pub mod queue;
+mod recording;
 mod trail;
 
 use std::fmt::Write as _;
@@ -26,10 +28,11 @@ use knarr_base::{Clock, User, WallTime};
 use knarr_machinery::{Request, Response};
 use knarr_value::types::TypeTable;
 
-use crate::ids::RequestIds;
+use crate::audit::ids::RequestIds;
+use crate::authz::access;
 use crate::metrics::head;
 use crate::request_info::RequestInfo;
-use crate::{access, route};
+use crate::route;
 use event::Origin;
 use policy::Policy;
 use queue::Queue;

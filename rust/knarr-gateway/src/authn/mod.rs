@@ -18,10 +18,10 @@ use knarr_store::{KeySpace, Record};
 use knarr_value::time::Timestamp;
 use knarr_value::{Value, stored};
 
+use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
-use crate::listen::{Peer, PeerCertificate};
 use crate::request_info::RequestInfo;
-use crate::upgrade;
+use crate::wire::upgrade;
 use token::{DELETION_LEEWAY_SECONDS, Objects, Tokens};
 
 /// The user of the certificate that the server shows to nodes. A node chooses its own address and port, so it can point

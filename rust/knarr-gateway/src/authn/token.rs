@@ -26,7 +26,7 @@ use rustls_pki_types::pem::PemObject;
 use serde_json::Value as Json;
 
 use super::revocation::{Credential, Issuer, Revocations};
-use crate::listen::Peer;
+use crate::conn::listen::Peer;
 
 /// Number of cached verified tokens. A controller or agent has one or a few.
 const VERIFIED_MAX: usize = 16_384;

@@ -24,7 +24,7 @@ use knarr_base::limits::UNREAD_BYTES_MAX;
 use knarr_machinery::Status;
 use knarr_store::{Store, StoreError};
 
-use crate::shares::unless_stalled;
+use crate::limits::shares::unless_stalled;
 use schemas::Table;
 use seats::{Asked, Seat, Seats};
 

@@ -15,7 +15,7 @@ use knarr_value::{Str, Value, stored, value};
 use parking_lot::Mutex;
 
 use super::seats::{Level, Seats};
-use crate::shares::share_holder;
+use crate::limits::shares::share_holder;
 
 const KEYS: &[u8] = b"flowcontrol.apiserver.k8s.io/";
 const KEYS_END: &[u8] = b"flowcontrol.apiserver.k8s.io0";

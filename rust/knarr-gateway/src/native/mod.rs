@@ -15,7 +15,7 @@ use knarr_value::{Value, protobuf, value};
 
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
-use crate::reply::warning_values;
+use crate::wire::reply::warning_values;
 
 const JSON: &str = "application/json";
 const YAML: &str = "application/yaml";

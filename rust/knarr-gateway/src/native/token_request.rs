@@ -8,9 +8,9 @@ use knarr_value::time::Timestamp;
 use knarr_value::{Value, value};
 
 use super::{Route, check_namespace, param, texts};
+use crate::authz::node_restriction::check_audience;
 use crate::cold::ColdRequest;
 use crate::gateway::Gateway;
-use crate::node_restriction::check_audience;
 
 const GROUP: &str = "authentication.k8s.io";
 

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::upgrade::{self, Socket};
+use crate::wire::upgrade::{self, Socket};
 
 /// Bytes read from the kubelet at once.
 const READ_BYTES: usize = 64 << 10;

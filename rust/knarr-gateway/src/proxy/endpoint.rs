@@ -25,12 +25,13 @@ use super::links::{Links, Page};
 use super::locate::{self, Address};
 use super::raw::{self, Backend};
 use super::{Target, kubelet};
-use crate::body::ReplyBody;
+use crate::conn::tls;
 use crate::gateway::Gateway;
 use crate::query::Query;
-use crate::reply::{Reply, failure};
-use crate::upload::Upload;
-use crate::{tls, upgrade};
+use crate::wire::body::ReplyBody;
+use crate::wire::reply::{Reply, failure};
+use crate::wire::upgrade;
+use crate::wire::upload::Upload;
 
 /// A pod's headers for browsers (CORS) do not apply to the API server's origin.
 const CORS: [HeaderName; 4] = [

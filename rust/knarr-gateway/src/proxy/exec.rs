@@ -21,8 +21,8 @@ use super::locate::Address;
 use super::{Kubelets, Target, channels, kubelet, locate, raw, upgrade_wanted};
 use crate::gateway::Gateway;
 use crate::query::Query;
-use crate::reply::Reply;
-use crate::upgrade::{self, Socket};
+use crate::wire::reply::Reply;
+use crate::wire::upgrade::{self, Socket};
 
 /// Maximum size of a kubelet's Status: an exit code or one sentence.
 const VERDICT_BYTES_MAX: usize = 16 << 10;

@@ -14,7 +14,7 @@ use knarr_stream::spdy::{Headers, Role, Session, StreamId};
 
 use super::channels::{self, Channels};
 use crate::query::Query;
-use crate::upgrade::Socket;
+use crate::wire::upgrade::Socket;
 
 /// The supported subprotocols.
 pub const SPOKEN: [Protocol; 2] = [Protocol::V4, Protocol::V4Base64];

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::locate::Address;
-use crate::reply::failure;
+use crate::wire::reply::failure;
 
 /// The timeout for a kubelet to accept a connection, and to respond to an upgrade.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

@@ -159,7 +159,7 @@ pub fn address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
     let missing = || Status::not_found(Resource { group: "", plural: "nodes" }, name);
     let node = machinery.read("", "nodes", "", name).ok_or_else(missing)?;
     address_of(&node).ok_or_else(|| {
-        crate::reply::failure(500, format!("no preferred addresses found; known addresses: [] (node {name})"))
+        crate::wire::reply::failure(500, format!("no preferred addresses found; known addresses: [] (node {name})"))
     })
 }
 

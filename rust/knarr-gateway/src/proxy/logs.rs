@@ -5,10 +5,10 @@ use http_body_util::BodyExt;
 use knarr_machinery::{Cause, Status};
 
 use super::{Target, kubelet, locate};
-use crate::body::{BodyError, ReplyBody};
 use crate::gateway::Gateway;
 use crate::query::Query;
-use crate::reply::{Reply, TEXT, failure, reply};
+use crate::wire::body::{BodyError, ReplyBody};
+use crate::wire::reply::{Reply, TEXT, failure, reply};
 
 /// Query parameters passed on to the kubelet, and whether each is a boolean.
 const PARAMETERS: [(&str, bool); 8] = [

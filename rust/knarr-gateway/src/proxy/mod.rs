@@ -34,12 +34,12 @@ use knarr_machinery::Status;
 pub use kubelet::Kubelets;
 
 use crate::gateway::Gateway;
-use crate::messages;
 use crate::query::Query;
-use crate::reply::{self, Reply};
 use crate::request_info::ResourcePath;
-use crate::upgrade;
-use crate::upload::Upload;
+use crate::wire::reply::{self, Reply};
+use crate::wire::upgrade;
+use crate::wire::upload::Upload;
+use crate::wire::websocket_body;
 
 /// A parsed request for a node.
 #[derive(Clone, Copy)]
@@ -59,7 +59,9 @@ pub(crate) async fn answer(gateway: &Gateway, target: Target<'_>, body: Upload, 
         Err(refused) => return reply::status(&refused),
     };
     let answered = match target.info.subresource.as_ref() {
-        "log" => logs::answer(gateway, target).await.map(|reply| messages::log(&target.parts.headers, client, reply)),
+        "log" => {
+            logs::answer(gateway, target).await.map(|reply| websocket_body::log(&target.parts.headers, client, reply))
+        }
         "exec" | "attach" => exec::answer(gateway, target, client).await,
         "portforward" => tunnel::answer(gateway, target, client).await,
         _ if target.info.resource == "nodes" => endpoint::node(gateway, target, body, client).await,

@@ -15,11 +15,11 @@ use rustls::ClientConfig;
 use super::Target;
 use super::kubelet::exchange;
 use super::locate::Address;
-use crate::body::{BodyError, ReplyBody};
 use crate::gateway::Gateway;
-use crate::reply::{JSON, Reply, failure, reply};
-use crate::upgrade::{self, splice};
-use crate::upload::Upload;
+use crate::wire::body::{BodyError, ReplyBody};
+use crate::wire::reply::{JSON, Reply, failure, reply};
+use crate::wire::upgrade::{self, splice};
+use crate::wire::upload::Upload;
 
 /// Headers that belong to one connection.
 const HOP_BY_HOP: [&str; 9] = [

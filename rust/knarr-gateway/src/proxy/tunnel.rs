@@ -17,8 +17,8 @@ use tokio_tungstenite::tungstenite::Message;
 use super::channels::write;
 use super::{Target, forward, locate, raw, upgrade_wanted};
 use crate::gateway::Gateway;
-use crate::reply::Reply;
-use crate::upgrade::{self, Socket};
+use crate::wire::reply::Reply;
+use crate::wire::upgrade::{self, Socket};
 
 const SUBPROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
 /// Bytes read from the kubelet for one message.

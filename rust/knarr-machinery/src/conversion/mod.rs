@@ -9,11 +9,11 @@
 //! depend on, and requests that need the same object at the same time share one answer. Nothing here blocks a thread: the
 //! webhook may send requests to this server before it answers.
 
+mod cache;
 mod changes;
-mod learned;
 mod owners;
+mod requests;
 mod review;
-mod shown;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -7,12 +7,12 @@ use knarr_schema::CompiledKind;
 use knarr_schema::ownership::{self, Manager, Schema, Versions};
 use knarr_value::Value;
 
-use super::learned::Learned;
+use super::cache::Learned;
 use crate::encode::object::typed;
-use crate::forms::{Served, schema_of};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
+use crate::versions::{Served, schema_of};
 
 /// The versions of a kind.
 struct Converted<'a> {

@@ -17,7 +17,7 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::{Accept, Encoding, Form, Request, Response};
 use crate::status::Status;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// Lists are sent in pieces of at most this many bytes (except for larger items). Allocators keep blocks of this size,
 /// and CPU caches hold them until they are encrypted. With 256 KiB, each piece was newly mapped and its pages cleared.

@@ -18,7 +18,7 @@ use crate::write::allocate;
 use crate::write::body;
 use crate::write::commit::{Committed, Reads, TRIES, invalid};
 use crate::write::meta;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// Number of names that are tried for one generateName before the client must retry (apiserver's
 /// maxNameGenerationCreateAttempts).

@@ -28,7 +28,7 @@ use crate::write::allocate;
 use crate::write::body;
 use crate::write::commit::{Committed, Extra, Reads, TRIES, join_all};
 use crate::write::meta;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// 9999-12-31T23:59:59Z, the latest possible deletionTimestamp, because a grace period may be any number.
 const CALENDAR_END: WallTime = WallTime(253_402_300_799_000_000);

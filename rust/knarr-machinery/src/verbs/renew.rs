@@ -27,7 +27,7 @@ use crate::status::Status;
 use crate::write::admit::admission;
 use crate::write::body;
 use crate::write::commit::Reads;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// The positions at which the texts of fields with this name begin.
 fn places(text: &[u8], field: &str) -> Vec<usize> {

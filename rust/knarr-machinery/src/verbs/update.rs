@@ -22,7 +22,7 @@ use crate::write::body::{self, WriteOptions};
 use crate::write::commit::{self, Committed, Reads, TRIES, invalid};
 use crate::write::meta;
 use crate::write::patch::Patch;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// The new state of an object, as a function of the stored one.
 pub(crate) type Change = Box<dyn Fn(&Value) -> Result<Value, Status> + Send + Sync>;

@@ -9,12 +9,12 @@ use knarr_schema::{AdmissionRequest, CompiledKind, Denied, FieldError, HookSteps
 use knarr_store::{KeySpace, LEVEL_UNCHANGED};
 use knarr_value::{Str, Value};
 
+use crate::admission_context::Surroundings;
 use crate::hooks::{HookAnswer, HookCall};
 use crate::machinery::Machinery;
 use crate::registry::{KindEntry, Registry};
 use crate::request::{Request, Verb};
 use crate::status::{Cause, Status};
-use crate::surroundings::Surroundings;
 use crate::write::commit::{Found, Reads, invalid};
 use crate::write::meta;
 

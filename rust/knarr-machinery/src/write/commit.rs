@@ -12,12 +12,12 @@ use knarr_schema::{FieldError, Read};
 use knarr_store::{Cmp, Compare, KeySpace, LEVEL_VERSIONS, Op, OpResult, Record, StoreError, Txn};
 use knarr_value::{Str, Value, stored};
 
-use crate::forms;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
 use crate::reserve::{Put, Writer};
 use crate::status::{Resource, Status};
+use crate::versions;
 use crate::write::body;
 use crate::write::meta;
 
@@ -179,7 +179,7 @@ impl Machinery {
             None => stored::of_value(&version(entry), value, &entry.selectable(value)),
             Some(storage) => match self.registry().stored(&storage.group, &storage.plural) {
                 Some(stored) => {
-                    let value = forms::to_stored(&entry.compiled, value, &stored.compiled);
+                    let value = versions::to_stored(&entry.compiled, value, &stored.compiled);
                     stored::of_value(&version(stored), &value, &stored.selectable(&value))
                 }
                 // This kind is another form of a kind that is not served, so its objects are stored unchanged.

@@ -12,9 +12,9 @@ use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op, Record};
 use knarr_value::Value;
 
 use crate::encode::object;
-use crate::lapsed::Lapsed;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
+use crate::released_usage::Lapsed;
 use crate::request::Request;
 use crate::status::Status;
 use crate::write::admit::{admission, denied};

@@ -7,5 +7,6 @@ pub(crate) mod commit;
 pub(crate) mod count;
 pub(crate) mod meta;
 pub(crate) mod patch;
+pub(crate) mod result;
 mod strict_order;
 pub(crate) mod webhooks;

@@ -18,8 +18,9 @@ use tokio::time::{sleep, timeout};
 
 use super::items;
 use super::jwt::{Jwt, Key};
+use crate::conn::outbound;
+use crate::log;
 use crate::proxy::locate::Address;
-use crate::{log, outbound};
 
 /// A key that the provider has withdrawn works for at most this long.
 const REFRESH: Duration = Duration::from_secs(300);

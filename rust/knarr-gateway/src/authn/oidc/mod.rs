@@ -21,7 +21,8 @@ use parking_lot::RwLock;
 use ring::digest::{SHA256, digest};
 use tokio::runtime::Handle;
 
-use crate::{log, tls};
+use crate::conn::tls;
+use crate::log;
 use jwt::Jwt;
 use keys::{KeySet, Source};
 use mapping::Mapping;

@@ -20,8 +20,8 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 
-use crate::body::ReplyBody;
-use crate::reply::{Reply, text};
+use crate::wire::body::ReplyBody;
+use crate::wire::reply::{Reply, text};
 
 /// A client's WebSocket.
 pub type Socket = WebSocketStream<TokioIo<Upgraded>>;

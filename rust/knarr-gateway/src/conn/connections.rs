@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::clients::{Usage, host};
-use crate::severable::Tether;
+use crate::conn::revocable::Tether;
+use crate::limits::clients::{Usage, host};
 
 /// Anonymous connections that every address may have. Each node keeps one for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;

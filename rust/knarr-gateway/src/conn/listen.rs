@@ -19,13 +19,13 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authn::revocation::{Credential, Revocations};
 use crate::authn::x509;
-use crate::connections::{Connection, Connections, Open, StreamGuard};
-use crate::file_limit::connection_capacity;
-use crate::gathering::{Company, Gathering};
+use crate::conn::coalescing::{Company, Gathering};
+use crate::conn::connections::{Connection, Connections, Open, StreamGuard};
+use crate::conn::revocable::{self, Severable, Tether};
+use crate::conn::tls::ServerTls;
+use crate::limits::open_files::connection_capacity;
 use crate::log;
-use crate::reply::Reply;
-use crate::severable::{self, Severable, Tether};
-use crate::tls::ServerTls;
+use crate::wire::reply::Reply;
 
 /// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
 /// client can keep open.
@@ -116,7 +116,7 @@ pub async fn serve(
     let all = Connections::default();
     let swept = all.clone();
     let tethers = move || swept.list().iter().map(|connection| connection.tether.clone()).collect::<Vec<_>>();
-    let sweeping = tokio::spawn(severable::sweep(tethers, [tls.changes(), revocations.changes()]));
+    let sweeping = tokio::spawn(revocable::sweep(tethers, [tls.changes(), revocations.changes()]));
     let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
     loop {
         let accepted = tokio::select! {

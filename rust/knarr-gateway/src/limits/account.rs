@@ -10,7 +10,7 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_machinery::Status;
 
 use crate::flow::FlowLimits;
-use crate::shares::{Pool, Units};
+use crate::limits::shares::{Pool, Units};
 
 /// Requests that wait until others of the same user have ended.
 const QUEUED_MAX: usize = 2_000;

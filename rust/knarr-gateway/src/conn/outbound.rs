@@ -10,9 +10,10 @@ use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use crate::body::BodyError;
+use crate::conn::listen;
+use crate::conn::tls;
 use crate::proxy::locate::Address;
-use crate::{listen, tls};
+use crate::wire::body::BodyError;
 
 /// Opens an HTTP/1.1 connection over TLS. name: what the server's certificate must be valid for. Errors: the reason,
 /// in the words of Go's client.

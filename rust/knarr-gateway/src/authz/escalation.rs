@@ -12,7 +12,9 @@ use knarr_machinery::{Guard, Received, Request, Resource, Status};
 use knarr_schema::rules::immutable::same_except;
 use knarr_value::Value;
 
-use crate::{access, audit, signing_requests};
+use crate::audit;
+use crate::authz::access;
+use crate::authz::signing_requests;
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 /// The garbage collector changes these without holding a role's rules. Any other change is checked: a label, for example,

@@ -12,11 +12,11 @@ use knarr_value::Value;
 use parking_lot::Mutex;
 
 use super::written;
+use crate::admission_context::Surroundings;
 use crate::counters::records;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
-use crate::surroundings::Surroundings;
 
 /// The maximum number of runs. Most code needs one or two conversions; an apply converts to each version and back.
 const ROUNDS_MAX: usize = 20;

@@ -1,9 +1,9 @@
 //! How long a stream counts for its client.
 
-use crate::clients::Usage;
-use crate::connections::StreamGuard;
-use crate::listen::Peer;
-use crate::reply::Reply;
+use crate::conn::connections::StreamGuard;
+use crate::conn::listen::Peer;
+use crate::limits::clients::Usage;
+use crate::wire::reply::Reply;
 
 /// Counts a stream until its response has ended or, after an upgrade, until the connection is closed.
 pub fn hold(usage: Option<Usage>, reply: &mut Reply, peer: Option<&Peer>) {

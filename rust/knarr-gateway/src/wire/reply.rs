@@ -10,7 +10,7 @@ use knarr_base::WallTime;
 use knarr_base::limits::WARNINGS_MAX;
 use knarr_machinery::Status;
 
-use crate::body::ReplyBody;
+use crate::wire::body::ReplyBody;
 
 pub type Reply = Response<ReplyBody>;
 

@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::audit;
+use crate::limits::shares::Shares;
 use crate::request_info::RequestInfo;
-use crate::shares::Shares;
 
 /// This many users can use their whole share of the threads at once.
 const SHARES: u32 = 4;

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use knarr_machinery::Status;
 
-use crate::body::{Held, ReplyBody};
-use crate::reply::{self, Reply};
-use crate::shares::{Reservation, Shares};
+use crate::limits::shares::{Reservation, Shares};
+use crate::wire::body::{Held, ReplyBody};
+use crate::wire::reply::{self, Reply};
 
 /// Smaller responses are not counted, because the buffers of their connections need as much.
 const SMALL_BYTES: usize = 64 << 10;

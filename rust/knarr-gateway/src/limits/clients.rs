@@ -18,11 +18,11 @@ use knarr_machinery::Status;
 use knarr_store::{KeySpace, Store};
 use parking_lot::Mutex;
 
-use crate::account::{Account, Counts};
-use crate::file_limit::{connection_capacity, files_max};
 use crate::flow::FlowLimits;
+use crate::limits::account::{Account, Counts};
+use crate::limits::open_files::{connection_capacity, files_max};
+use crate::limits::shares::{make_room, share_holder};
 use crate::query::Query;
-use crate::shares::{make_room, share_holder};
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 /// A watch counts once more for this many bytes of its selectors, which stay in memory.

@@ -14,9 +14,9 @@ use knarr_watch::{WatchItem, Watcher};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::connections::StreamGuard;
-use crate::gathering::Company;
-use crate::shares::Reservation;
+use crate::conn::coalescing::Company;
+use crate::conn::connections::StreamGuard;
+use crate::limits::shares::Reservation;
 
 /// An error while a body is sent. It ends the connection or stream.
 pub type BodyError = Box<dyn std::error::Error + Send + Sync>;

@@ -17,9 +17,9 @@ use http::header::CONTENT_TYPE;
 use hyper::upgrade::OnUpgrade;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::body::ReplyBody;
-use crate::reply::{Reply, text};
-use crate::upgrade::{self, Socket};
+use crate::wire::body::ReplyBody;
+use crate::wire::reply::{Reply, text};
+use crate::wire::upgrade::{self, Socket};
 
 const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";

@@ -9,12 +9,12 @@ use knarr_store::Record;
 use knarr_value::Value;
 
 use super::{kind_of, with_value};
+use crate::admission_context::Surroundings;
 use crate::encode::object::{self, typed};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
 use crate::status::Status;
-use crate::surroundings::Surroundings;
 
 impl Machinery {
     /// A stored object as if it had been written in the version of the request.

@@ -12,9 +12,9 @@ use knarr_value::Value;
 use crate::audit::policy::Policy;
 use crate::audit::queue::Queue;
 use crate::audit::{Audit, Trail, within};
-use crate::connections::StreamGuard;
+use crate::conn::connections::StreamGuard;
 use crate::gateway::Gateway;
-use crate::reply::Reply;
+use crate::wire::reply::Reply;
 
 impl Gateway {
     /// Audits all requests from now on. Returns None if that has been done before.

@@ -6,7 +6,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::sync::mpsc;
 
-use crate::body::{BodyError, ReplyBody};
+use crate::wire::body::{BodyError, ReplyBody};
 
 /// Maximum number of pieces that wait for the client before the writer blocks.
 const STREAM_PIECES: usize = 4;

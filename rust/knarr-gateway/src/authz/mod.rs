@@ -1,0 +1,8 @@
+//! Connects the authorizer to requests and to the store, and checks the rules that need it.
+
+pub mod access;
+pub mod escalation;
+pub mod feed;
+pub mod node_restriction;
+pub mod sessions;
+pub mod signing_requests;

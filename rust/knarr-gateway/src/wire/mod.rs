@@ -1,0 +1,10 @@
+//! The parts of HTTP requests and responses: bodies, content negotiation and upgrades.
+
+pub mod body;
+pub mod negotiate;
+pub mod reply;
+pub mod stream;
+pub mod timeout;
+pub mod upgrade;
+pub mod upload;
+pub mod websocket_body;
