@@ -14,23 +14,28 @@ use std::collections::BTreeMap;
 
 use fixedbitset::FixedBitSet;
 use knarr_pod::resources::amount;
-use knarr_pod::{HostPort, Resources, Taint, labels_of, taints_of};
+use knarr_pod::{HostPort, Resources, Taint, Term, labels_of, taints_of};
 use knarr_value::{Str, Value};
 
 use crate::HashMap;
 use crate::images::Images;
-use crate::plugins::volume_restrictions::Disk;
+pub use crate::ordinal::Ordinal;
 use crate::pod::Demands;
+use crate::pod::disks::Disk;
 use crate::queue::Key;
-use crate::volumes::Host;
 
-/// A node's index in every column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Ordinal(pub u32);
+/// A node, as far as volumes depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Host<'a> {
+    pub name: &'a Str,
+    /// Sorted by key.
+    pub labels: &'a [(Str, Str)],
+}
 
-impl Ordinal {
-    pub fn index(self) -> usize {
-        self.0 as usize
+impl Host<'_> {
+    /// Whether the node matches one of the terms. None: every node does.
+    pub fn matches(&self, terms: Option<&[Term]>) -> bool {
+        terms.is_none_or(|terms| terms.iter().any(|term| term.matches(self.name, self.labels)))
     }
 }
 

@@ -3,7 +3,7 @@
 use fixedbitset::FixedBitSet;
 use knarr_value::Str;
 
-use crate::nodes::Ordinal;
+use crate::ordinal::Ordinal;
 
 /// One plugin's results for one pod, by node.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -1,5 +1,10 @@
 //! The data that the scheduler keeps for a pod: the requirements that define its class, and its node.
 
+pub mod affinity;
+pub mod disks;
+pub mod gang;
+pub mod spread;
+
 use std::sync::Arc;
 
 use knarr_pod::resources::{DEFAULT_MEMORY, DEFAULT_MILLI_CPU, pod_requests};
@@ -7,13 +12,13 @@ use knarr_pod::{HostPort, Placement, Resources, Term, host_ports, labels_of};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
-use crate::gang::Gang;
 use crate::plugin_result::Opinion;
-use crate::plugins::volume_restrictions::{Disk, disks};
-use crate::plugins::{image_locality, inter_pod_affinity, pod_topology_spread};
-use crate::relations::{FamilyId, Ties};
-use crate::tally::Among;
-use crate::volumes::Reach;
+use affinity::Carried;
+use disks::{Disk, disks};
+use gang::Gang;
+use spread::{Among, Constraint};
+
+pub type FamilyId = usize;
 
 /// The condition of a pod that is about to be deleted, and its reason if the scheduler evicted it.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
@@ -37,6 +42,26 @@ pub struct Demands {
     pub zones: Vec<(Str, Vec<Str>)>,
     /// It claims devices.
     pub devices: bool,
+}
+
+/// The nodes that can access the volume of a bound claim.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Reach {
+    /// Those that match a term.
+    Terms(Vec<Term>),
+    /// None, because the volume does not exist.
+    Missing,
+}
+
+/// The part of a pod's spec that is about other pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Ties {
+    pub terms: Vec<Carried>,
+    pub spread: Vec<Constraint>,
+    /// The nodes that the pod selects, for constraints that it has by default.
+    pub among: Among,
+    /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
+    pub owner: Option<(Str, Str)>,
 }
 
 /// A PersistentVolumeClaim of a pod, in its namespace.
@@ -117,7 +142,7 @@ impl Pod {
             claims: claims(object.str_at(&["metadata", "name"]), spec),
             demands: Arc::new(demands(spec)),
             ties: Arc::new(ties),
-            images: Arc::new(image_locality::images(spec)),
+            images: Arc::new(images(spec)),
             gang: Gang::of(object),
             of_daemon_set: controller(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
             opinions: None,
@@ -147,9 +172,9 @@ fn ties(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> Ties {
     };
     let owner = controller(object).filter(spreads);
     Ties {
-        terms: inter_pod_affinity::terms(spec, object.str_at(&["metadata", "namespace"])),
-        spread: pod_topology_spread::constraints(spec, labels),
-        among: Among { selected: pod_topology_spread::selected(spec), ..Among::default() },
+        terms: affinity::terms(spec, object.str_at(&["metadata", "namespace"])),
+        spread: spread::constraints(spec, labels),
+        among: Among { selected: spread::selected(spec), ..Among::default() },
         owner: owner.map(|owner| (Str::from(owner.str_at(&["kind"])), Str::from(owner.str_at(&["name"])))),
     }
 }
@@ -204,4 +229,21 @@ fn demands(spec: &Value) -> Demands {
 
 pub(crate) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
+}
+
+/// The images of all containers, with a tag.
+fn images(spec: &Value) -> Vec<Str> {
+    let containers = list(spec, "initContainers").iter().chain(list(spec, "containers"));
+    containers.map(|container| tagged(container.str_at(&["image"]))).collect()
+}
+
+fn tagged(image: &str) -> Str {
+    // A colon before the last slash belongs to the port of a registry.
+    let has_tag = image.rfind(':') > image.rfind('/');
+    if has_tag { Str::from(image) } else { Str::from(format!("{image}:latest")) }
+}
+
+/// The value of a label. labels: sorted by key.
+pub fn label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
+    labels.binary_search_by(|(each, _)| each.as_str().cmp(key)).ok().map(|at| labels[at].1.as_str())
 }

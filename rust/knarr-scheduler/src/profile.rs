@@ -2,7 +2,7 @@
 
 use knarr_value::Str;
 
-use crate::relations::Settings;
+use crate::pod::spread::{self, Constraint};
 
 /// The plugins, in the order in which nodes are filtered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +74,29 @@ pub struct Profile {
     pub candidates_percent: usize,
     /// How long a pod waits on its node until its claims are bound (`bindTimeoutSeconds`).
     pub bind_timeout_seconds: u64,
+}
+
+/// The arguments of InterPodAffinity and PodTopologySpread.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
+    pub hard_affinity_weight: i64,
+    /// Pods without preferences ignore those of others (`ignorePreferredTermsOfExistingPods`).
+    pub ignore_preferences_of_others: bool,
+    pub default_constraints: Vec<Constraint>,
+    /// The default constraints are kube-scheduler's own.
+    pub system_defaults: bool,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Settings {
+            hard_affinity_weight: 1,
+            ignore_preferences_of_others: false,
+            default_constraints: spread::system_defaults(),
+            system_defaults: true,
+        }
+    }
 }
 
 /// How NodeResourcesFit scores.

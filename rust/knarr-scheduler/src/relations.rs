@@ -13,22 +13,22 @@
 //! pod first needs them, and again after nodes or selectors have changed. The plugins InterPodAffinity and
 //! PodTopologySpread say which tallies a family needs.
 
+mod rules;
+
 use std::sync::Arc;
 
-use fixedbitset::FixedBitSet;
 use knarr_value::{LabelSelector, Str};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::plugins::inter_pod_affinity::{self, Carried, Role, Who};
-use crate::plugins::pod_topology_spread::{self, Constraint, Even};
-use crate::pod::Pod;
-use crate::profile::{Plugin, Profile};
+use crate::pod::affinity::{Carried, Role, Who};
+use crate::pod::spread::Among;
+use crate::pod::{FamilyId, Pod, Ties};
+use crate::profile::Profile;
 use crate::queue::Key;
-use crate::tally::{Among, Skew, Tally};
+use crate::tally::{Skew, Tally};
 use crate::topology::Column;
 use crate::{HashMap, HashSet};
 
-pub type FamilyId = usize;
 pub type TallyId = usize;
 type Labels = Vec<(Str, Str)>;
 
@@ -55,6 +55,25 @@ pub struct Definition {
     pub by_node: bool,
     pub among: Among,
     pub skew: Option<Skew>,
+}
+
+impl Definition {
+    /// Pods with this term, by the term's topology.
+    pub fn having(term: Carried) -> Self {
+        Definition::by(term.topology.clone(), Pods::Having(term))
+    }
+
+    pub fn by(topology: Str, pods: Pods) -> Self {
+        Definition { pods, topology, by_node: false, among: Among::default(), skew: None }
+    }
+}
+
+/// A soft constraint as part of a family's preferences.
+#[derive(Debug)]
+pub struct Even {
+    pub tally: TallyId,
+    pub max_skew: i64,
+    pub by_node: bool,
 }
 
 /// The tallies that decide which nodes a family's next pod may use.
@@ -141,17 +160,6 @@ pub struct Identity {
     pub ties: Arc<Ties>,
 }
 
-/// The part of a pod's spec that is about other pods.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Ties {
-    pub terms: Vec<Carried>,
-    pub spread: Vec<Constraint>,
-    /// The nodes that the pod selects, for constraints that it has by default.
-    pub among: Among,
-    /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
-    pub owner: Option<(Str, Str)>,
-}
-
 /// The families, tallies and terms of one namespace, or those that concern several.
 #[derive(Clone, Debug, Default)]
 struct Space {
@@ -172,29 +180,6 @@ struct Counted {
     tally: Tally,
     definition: Arc<Definition>,
     families: HashSet<FamilyId>,
-}
-
-/// The arguments of InterPodAffinity and PodTopologySpread.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
-    pub hard_affinity_weight: i64,
-    /// Pods without preferences ignore those of others (`ignorePreferredTermsOfExistingPods`).
-    pub ignore_preferences_of_others: bool,
-    pub default_constraints: Vec<Constraint>,
-    /// The default constraints are kube-scheduler's own.
-    pub system_defaults: bool,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Settings {
-            hard_affinity_weight: 1,
-            ignore_preferences_of_others: false,
-            default_constraints: pod_topology_spread::system_defaults(),
-            system_defaults: true,
-        }
-    }
 }
 
 /// Families and tallies.
@@ -314,62 +299,12 @@ impl Relations {
         }
     }
 
-    /// Returns the filter rules of a family, and refreshes their tallies.
-    pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
-        let moment = self.moment(id);
-        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
-        let known = self.families[id].rules.as_ref().filter(|(made, _)| is_current(made));
-        let rules = match known {
-            Some((_, rules)) => rules.clone(),
-            None => {
-                self.sweep();
-                let pod = self.families[id].pod.clone();
-                let mut rules = Rules::default();
-                if profile.has(Plugin::InterPodAffinity) {
-                    inter_pod_affinity::rules(self, &pod, &mut rules);
-                }
-                if profile.has(Plugin::PodTopologySpread) {
-                    pod_topology_spread::rules(self, &profile.settings, &pod, &mut rules);
-                }
-                self.made += 1;
-                rules.serial = if rules.is_empty() { 0 } else { self.made };
-                let rules = Arc::new(rules);
-                self.families[id].rules = Some(((self.moment(id), profile.clone()), rules.clone()));
-                rules
-            }
-        };
-        rules.tallies().for_each(|tally| self.refresh(nodes, tally));
-        rules
-    }
-
     fn moment(&self, id: FamilyId) -> Moment {
         let pod = &self.families[id].pod;
         let space = self.spaces.get(&pod.namespace);
         let owner = pod.ties.owner.as_ref().and_then(|(kind, name)| space?.selectors.get(kind)?.get(name));
         let services = space.map_or(0, |space| space.services);
         Moment { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
-    }
-
-    /// Returns the scoring preferences of a family, and refreshes their tallies.
-    pub fn preferences(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Preferences> {
-        let moment = self.moment(id);
-        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
-        let known = self.families[id].preferences.as_ref().filter(|(made, _)| is_current(made));
-        let preferences = match known {
-            Some((_, preferences)) => preferences.clone(),
-            None => {
-                let pod = self.families[id].pod.clone();
-                let mut preferences = Preferences::default();
-                inter_pod_affinity::preferences(self, &profile.settings, &pod, &mut preferences);
-                pod_topology_spread::preferences(self, &profile.settings, &pod, &mut preferences);
-                let preferences = Arc::new(preferences);
-                self.families[id].preferences = Some(((self.moment(id), profile.clone()), preferences.clone()));
-                preferences
-            }
-        };
-        let even = preferences.even.iter().map(|even| even.tally);
-        even.chain(preferences.weighted.iter().map(|(_, tally)| *tally)).for_each(|tally| self.refresh(nodes, tally));
-        preferences
     }
 
     pub fn tally(&self, id: TallyId) -> (&Tally, &Column) {
@@ -471,23 +406,6 @@ impl Relations {
                 self.reset();
             }
         }
-    }
-
-    /// Whether the rules allow a node.
-    pub fn allow(&self, rules: &Rules, at: usize) -> bool {
-        inter_pod_affinity::lacks(self, rules, at).is_none() && pod_topology_spread::lacks(self, rules, at).is_none()
-    }
-
-    /// Whether the rules allow a node, or would without some of its pods.
-    pub fn may_allow(&self, rules: &Rules, at: usize) -> bool {
-        let lacks = pod_topology_spread::lacks(self, rules, at).or_else(|| inter_pod_affinity::lacks(self, rules, at));
-        lacks.is_none_or(|reason| reason.is_resolvable())
-    }
-
-    /// Removes the nodes that the rules exclude.
-    pub fn restrict(&self, rules: &Rules, nodes: &mut FixedBitSet) {
-        pod_topology_spread::restrict(self, rules, nodes);
-        inter_pod_affinity::restrict(self, rules, nodes);
     }
 
     /// A number that stays the same while no tally of the rules changes.

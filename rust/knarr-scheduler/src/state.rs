@@ -7,9 +7,9 @@ use knarr_value::Str;
 use crate::attachments::{Attachment, ClaimName};
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugin_result::Opinion;
-use crate::pod::{Demands, Pod};
+use crate::pod::{Demands, FamilyId, Pod};
 use crate::profile::Profile;
-use crate::relations::{FamilyId, Relations, Rules};
+use crate::relations::{Relations, Rules};
 use crate::volumes::Volumes;
 
 #[derive(Clone, Debug, Default)]

@@ -8,24 +8,13 @@
 //! spread the bound follows the emptiest domain: `pods + 1 - lowest <= maxSkew`.
 
 use fixedbitset::FixedBitSet;
-use knarr_pod::Placement;
-use knarr_value::Str;
 
 use crate::nodes::Nodes;
+use crate::pod::label;
+use crate::pod::spread::Among;
 use crate::queue::Key;
-use crate::topology::{Column, NOWHERE, label};
+use crate::topology::{Column, NOWHERE};
 use crate::{HashMap, HashSet};
-
-/// The nodes on which pods are counted.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Among {
-    /// Node selector and required node affinity must match.
-    pub selected: Option<Placement>,
-    /// NoSchedule and NoExecute taints must be tolerated.
-    pub tolerated: Option<Placement>,
-    /// Labels that the node must have.
-    pub keys: Vec<Str>,
-}
 
 impl Among {
     fn is_all(&self) -> bool {

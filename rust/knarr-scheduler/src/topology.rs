@@ -10,6 +10,7 @@ use knarr_value::Str;
 
 use crate::HashMap;
 use crate::nodes::Nodes;
+use crate::pod::label;
 
 /// The domain of a node that lacks the label.
 pub const NOWHERE: u32 = u32::MAX;
@@ -63,9 +64,4 @@ impl Column {
         }
         self.version = nodes.version();
     }
-}
-
-/// The value of a label. labels: sorted by key.
-pub fn label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
-    labels.binary_search_by(|(each, _)| each.as_str().cmp(key)).ok().map(|at| labels[at].1.as_str())
 }

@@ -16,11 +16,11 @@ mod reservation;
 
 use std::collections::BTreeSet;
 
-use knarr_pod::Term;
 use knarr_value::{Str, Value};
 
 use crate::attachments::{Attachment, Attachments, ClaimName};
-use crate::pod::{Pod, PodClaim};
+use crate::nodes::Host;
+use crate::pod::{Pod, PodClaim, Reach};
 use crate::{HashMap, HashSet};
 use index::Index;
 use objects::{Capacity, Claim, Class, Volume};
@@ -28,30 +28,6 @@ pub use objects::{Identity, SELECTED_NODE};
 pub use reservation::Reservation;
 
 const ONE_POD: &str = "ReadWriteOncePod";
-
-/// The nodes that can access the volume of a bound claim.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Reach {
-    /// Those that match a term.
-    Terms(Vec<Term>),
-    /// None, because the volume does not exist.
-    Missing,
-}
-
-/// A node, as far as volumes depend on it.
-#[derive(Clone, Copy, Debug)]
-pub struct Host<'a> {
-    pub name: &'a Str,
-    /// Sorted by key.
-    pub labels: &'a [(Str, Str)],
-}
-
-impl Host<'_> {
-    /// Whether the node matches one of the terms. None: every node does.
-    pub fn matches(&self, terms: Option<&[Term]>) -> bool {
-        terms.is_none_or(|terms| terms.iter().any(|term| term.matches(self.name, self.labels)))
-    }
-}
 
 /// The requirements of a pod's claims on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use knarr_value::Value;
 
 use super::{Field, Problem, Problems};
-use crate::plugins::pod_topology_spread;
+use crate::pod::spread;
 use crate::profile::{Fit, Profile};
 
 const PERCENT: &str = "not in valid range [0, 100]";
@@ -87,7 +87,7 @@ fn spread(args: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
             items.iter().for_each(|item| check_constraint(item, problems));
             let spec = Value::List(items.iter().map(|item| item.value.clone()).collect());
             let spec = knarr_value::value!({ "topologySpreadConstraints": (spec) });
-            profile.settings.default_constraints = pod_topology_spread::constraints(&spec, &[]);
+            profile.settings.default_constraints = spread::constraints(&spec, &[]);
             profile.settings.system_defaults = false;
         }
     }

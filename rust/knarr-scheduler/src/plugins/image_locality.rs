@@ -1,29 +1,16 @@
 //! ImageLocality: prefers nodes that already have the pod's images, by their size. An image counts less while few nodes
 //! have it, so that its pods do not all run there.
 
-use knarr_value::{Str, Value};
+use knarr_value::Str;
 
 use super::SCORE_MAX;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::list;
 
 const MIB: i64 = 1024 * 1024;
 /// Images below this size (in total) do not matter (`minThreshold`).
 const SIZE_MIN: i64 = 23 * MIB;
 /// More than this for each container makes no difference (`maxContainerThreshold`).
 const SIZE_MAX: i64 = 1000 * MIB;
-
-/// The images of all containers, with a tag.
-pub fn images(spec: &Value) -> Vec<Str> {
-    let containers = list(spec, "initContainers").iter().chain(list(spec, "containers"));
-    containers.map(|container| tagged(container.str_at(&["image"]))).collect()
-}
-
-fn tagged(image: &str) -> Str {
-    // A colon before the last slash belongs to the port of a registry.
-    let has_tag = image.rfind(':') > image.rfind('/');
-    if has_tag { Str::from(image) } else { Str::from(format!("{image}:latest")) }
-}
 
 /// Writes the scores of the nodes. Returns whether any is above 0.
 pub fn score(nodes: &Nodes, images: &[Str], feasible: &[Ordinal], scores: &mut Vec<i64>) -> bool {

@@ -3,102 +3,15 @@
 //! Pods without constraints of their own get those of the profile if a Service or a controller selects them.
 
 use fixedbitset::FixedBitSet;
-use knarr_pod::Placement;
-use knarr_value::{LabelSelector, Str, Value};
+use knarr_value::LabelSelector;
 
 use super::{Reason, SCORE_MAX};
 use crate::nodes::Ordinal;
-use crate::pod::list;
-use crate::relations::{Definition, Identity, Pods, Preferences, Relations, Rules, Settings, TallyId};
-use crate::tally::{Among, Skew};
-use crate::topology::{NOWHERE, label};
-
-const HOSTNAME: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
-
-/// One constraint of a pod.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Constraint {
-    pub max_skew: i64,
-    pub topology: Str,
-    pub selector: LabelSelector,
-    pub domains_min: i64,
-    pub among: Among,
-    /// ScheduleAnyway: it affects the score only.
-    pub soft: bool,
-}
-
-/// A soft constraint as part of a family's preferences.
-#[derive(Debug)]
-pub struct Even {
-    pub tally: TallyId,
-    max_skew: i64,
-    by_node: bool,
-}
-
-/// The constraints that pods have by default (`systemDefaultConstraints`).
-pub fn system_defaults() -> Vec<Constraint> {
-    let soft = |topology: &str, max_skew: i64| Constraint {
-        max_skew,
-        topology: Str::from(topology),
-        selector: LabelSelector::nothing(),
-        domains_min: 1,
-        among: Among::default(),
-        soft: true,
-    };
-    vec![soft(HOSTNAME, 3), soft(ZONE, 5)]
-}
-
-/// The constraints in a PodSpec. labels: those of the pod.
-pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
-    let all = list(spec, "topologySpreadConstraints");
-    let is_soft = |constraint: &Value| constraint.str_at(&["whenUnsatisfiable"]) == "ScheduleAnyway";
-    let one = |constraint: &Value| {
-        let soft = is_soft(constraint);
-        let number = |field: &str| constraint.get(field).and_then(Value::as_i64).unwrap_or(1);
-        let mut selector = constraint.get("labelSelector").map(LabelSelector::from_value);
-        for key in list(constraint, "matchLabelKeys").iter().filter_map(Value::as_str) {
-            let same = label(labels, key).map(|value| LabelSelector::from_equals([(key, value)]));
-            if let (Some(Ok(selector)), Some(same)) = (&mut selector, same) {
-                *selector = std::mem::take(selector).and(&same);
-            }
-        }
-        let mut keys: Vec<Str> = all
-            .iter()
-            .filter(|each| is_soft(each) == soft)
-            .map(|each| Str::from(each.str_at(&["topologyKey"])))
-            .collect();
-        keys.sort();
-        let policy = |field: &str, default: &str| match constraint.str_at(&[field]) {
-            "" => default == "Honor",
-            given => given == "Honor",
-        };
-        Constraint {
-            max_skew: number("maxSkew"),
-            topology: Str::from(constraint.str_at(&["topologyKey"])),
-            selector: selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing),
-            domains_min: number("minDomains"),
-            among: Among {
-                selected: selected(spec).filter(|_| policy("nodeAffinityPolicy", "Honor")),
-                tolerated: policy("nodeTaintsPolicy", "Ignore").then(|| tolerated(spec)),
-                keys,
-            },
-            soft,
-        }
-    };
-    all.iter().map(one).collect()
-}
-
-/// Node selector and required node affinity; None if the pod has neither.
-pub fn selected(spec: &Value) -> Option<Placement> {
-    let Placement { selector, required, .. } = Placement::of(spec);
-    let selects = !selector.is_empty() || required.is_some();
-    selects.then(|| Placement { selector, required, ..Placement::default() })
-}
-
-fn tolerated(spec: &Value) -> Placement {
-    Placement { tolerations: Placement::of(spec).tolerations, ..Placement::default() }
-}
+use crate::pod::spread::{Among, Constraint, HOSTNAME};
+use crate::profile::Settings;
+use crate::relations::{Definition, Even, Identity, Pods, Preferences, Relations, Rules};
+use crate::tally::Skew;
+use crate::topology::NOWHERE;
 
 /// The constraints of a pod, or the default ones with the selector of its Services and its controller.
 fn constraints_of(relations: &Relations, settings: &Settings, pod: &Identity) -> Vec<Constraint> {

@@ -3,10 +3,9 @@
 
 use super::Reason;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
+use crate::pod::{Demands, Reach};
 use crate::profile::Plugin;
 use crate::state::{Request, State};
-use crate::volumes::Reach;
 
 /// Why a node cannot access the volumes of the bound claims.
 pub fn lacks(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {

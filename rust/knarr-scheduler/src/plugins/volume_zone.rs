@@ -5,8 +5,7 @@
 use knarr_value::{Str, Value};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
-use crate::topology::label;
+use crate::pod::{Demands, label};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";

@@ -22,9 +22,10 @@ use std::sync::Arc;
 use knarr_base::Instant;
 
 use super::{Assignment, Binding, Entry, Outcome, Release, Scheduler, Unschedulable, key_of};
-use crate::gang::{Gang, MIN_AVAILABLE, Name};
+use crate::gang::Name;
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
+use crate::pod::gang::{Gang, MIN_AVAILABLE};
 use crate::queue::Key;
 use crate::volumes::Reservation;
 

@@ -13,7 +13,7 @@ use knarr_value::{Quantity, Str};
 
 use super::Host;
 use crate::HashMap;
-use crate::topology::label;
+use crate::pod::label;
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
 

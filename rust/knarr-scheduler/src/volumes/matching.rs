@@ -8,7 +8,7 @@ use knarr_value::Str;
 use super::objects::{Claim, Class, Volume};
 use super::{Host, Volumes};
 use crate::attachments::ClaimName;
-use crate::plugins::Reason;
+use crate::reason::Reason;
 
 impl Volumes {
     /// For each claim the name of a volume of its own, or None if one is to be created. Errors: why the node does not fit.

@@ -1,0 +1,82 @@
+//! Reads a pod's affinity and anti-affinity to other pods.
+
+use knarr_value::{LabelSelector, Str, Value};
+
+use super::list;
+
+/// The pods that a term is about.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Who {
+    namespaces: Vec<Str>,
+    /// Selects further namespaces by their labels.
+    namespaces_with: LabelSelector,
+    labels: LabelSelector,
+}
+
+/// What a term means for the pod that has it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Role {
+    Near,
+    Apart,
+    /// Negative: it prefers to be apart.
+    Prefers(i64),
+}
+
+/// A term in the spec of a pod.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Carried {
+    pub role: Role,
+    pub topology: Str,
+    pub who: Who,
+    /// The number of equal terms before it in the pod's spec. Each of them counts.
+    nth: usize,
+}
+
+impl Who {
+    fn of(term: &Value, namespace: &str) -> Self {
+        let given: Vec<Str> = list(term, "namespaces").iter().filter_map(Value::as_str).map(Str::from).collect();
+        let selector = |field: &str| {
+            let selector = term.get(field).map(LabelSelector::from_value);
+            selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing)
+        };
+        let selects_namespaces = term.get("namespaceSelector").is_some_and(|selector| !selector.is_null());
+        let mut namespaces = if given.is_empty() && !selects_namespaces { vec![Str::from(namespace)] } else { given };
+        namespaces.sort();
+        Who { namespaces, namespaces_with: selector("namespaceSelector"), labels: selector("labelSelector") }
+    }
+
+    /// The namespace of all the pods, if it is only one.
+    pub fn only_namespace(&self) -> Option<&Str> {
+        self.namespaces.first().filter(|_| self.namespaces.len() == 1 && self.namespaces_with.is_nothing())
+    }
+
+    /// of: the labels of the namespace.
+    pub fn selects(&self, namespace: &Str, of: &[(Str, Str)], labels: &[(Str, Str)]) -> bool {
+        (self.namespaces.contains(namespace) || self.namespaces_with.matches(&of)) && self.labels.matches(&labels)
+    }
+}
+
+/// All terms in a PodSpec.
+pub fn terms(spec: &Value, namespace: &str) -> Vec<Carried> {
+    let mut found = Vec::new();
+    for (field, role, sign) in [("podAffinity", Role::Near, 1), ("podAntiAffinity", Role::Apart, -1)] {
+        let Some(affinity) = spec.path(&["affinity", field]) else { continue };
+        let carried = |role: Role, term: &Value| Carried {
+            role,
+            topology: Str::from(term.str_at(&["topologyKey"])),
+            who: Who::of(term, namespace),
+            nth: 0,
+        };
+        let required = list(affinity, "requiredDuringSchedulingIgnoredDuringExecution");
+        found.extend(required.iter().map(|term| carried(role, term)));
+        for each in list(affinity, "preferredDuringSchedulingIgnoredDuringExecution") {
+            let weight = each.get("weight").and_then(Value::as_i64).unwrap_or(0);
+            found.extend(each.get("podAffinityTerm").map(|term| carried(Role::Prefers(sign * weight), term)));
+        }
+    }
+    for at in 1..found.len() {
+        let nth = found[..at].iter().filter(|term| Carried { nth: 0, ..(*term).clone() } == found[at]).count();
+        found[at].nth = nth;
+    }
+    found
+}

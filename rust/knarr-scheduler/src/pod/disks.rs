@@ -1,0 +1,49 @@
+//! Reads the disks that a pod mounts without a claim.
+
+use knarr_value::{Str, Value};
+
+use super::list;
+
+/// A disk that a pod mounts without a claim.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Disk {
+    kind: &'static str,
+    /// What identifies it; for RBD the pool and the image.
+    name: Str,
+    /// RBD: the same image is another disk in another cluster.
+    monitors: Vec<Str>,
+    read_only: bool,
+}
+
+/// The disks of a PodSpec that this plugin knows.
+pub fn disks(spec: &Value) -> Vec<Disk> {
+    let disk = |volume: &Value| {
+        let one = |kind: &'static str, name: &str| {
+            let source = volume.get(kind).filter(|source| !source.is_null())?;
+            // Pods never share an EBS volume, not even for reading.
+            let read_only =
+                kind != "awsElasticBlockStore" && source.get("readOnly").and_then(Value::as_bool) == Some(true);
+            Some(Disk { kind, name: Str::from(source.str_at(&[name])), monitors: Vec::new(), read_only })
+        };
+        let rbd = || {
+            let (disk, source) = (one("rbd", "image")?, volume.get("rbd")?);
+            let monitors = list(source, "monitors").iter().filter_map(Value::as_str).map(Str::from).collect();
+            let pool = Some(source.str_at(&["pool"])).filter(|pool| !pool.is_empty()).unwrap_or("rbd");
+            Some(Disk { name: Str::from(format!("{pool}/{}", disk.name)), monitors, ..disk })
+        };
+        one("gcePersistentDisk", "pdName")
+            .or_else(|| one("awsElasticBlockStore", "volumeID"))
+            .or_else(|| one("iscsi", "iqn"))
+            .or_else(rbd)
+    };
+    list(spec, "volumes").iter().filter_map(disk).collect()
+}
+
+impl Disk {
+    pub fn clashes(&self, other: &Disk) -> bool {
+        self.kind == other.kind
+            && self.name == other.name
+            && !(self.read_only && other.read_only)
+            && (self.kind != "rbd" || self.monitors.iter().any(|monitor| other.monitors.contains(monitor)))
+    }
+}

@@ -1,0 +1,37 @@
+//! Reads a pod's gang from its labels and annotations.
+
+use knarr_value::{Str, Value};
+
+use super::controller;
+
+/// The label that names a pod's group, in its namespace.
+pub const GROUP: &str = "scheduling.x-k8s.io/pod-group";
+/// The annotation with the number of pods that must get nodes together.
+pub const MIN_AVAILABLE: &str = "scheduling.x-k8s.io/min-available";
+/// The annotation with the time that a group may hold nodes without being complete.
+pub const TIMEOUT: &str = "scheduling.x-k8s.io/schedule-timeout-seconds";
+/// The time for groups without the annotation. Waiting pods are tried again at least once meanwhile.
+const TIMEOUT_DEFAULT_SECONDS: u64 = 300;
+
+/// The group of a pod.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Gang {
+    pub group: Str,
+    /// None: the annotation is missing or not a positive number.
+    pub min: Option<usize>,
+    pub timeout_seconds: u64,
+    /// The uid of the Job or the like that the pod belongs to; empty if none.
+    pub controller: Str,
+}
+
+impl Gang {
+    pub fn of(object: &Value) -> Option<Gang> {
+        let group = object.str_at(&["metadata", "labels", GROUP]);
+        let annotation = |name: &str| object.str_at(&["metadata", "annotations", name]);
+        let min = annotation(MIN_AVAILABLE).parse().ok().filter(|min| *min > 0);
+        let timeout = annotation(TIMEOUT).parse().ok().filter(|seconds| *seconds > 0);
+        let timeout_seconds = timeout.unwrap_or(TIMEOUT_DEFAULT_SECONDS);
+        let controller = Str::from(controller(object).map_or("", |owner| owner.str_at(&["uid"])));
+        (!group.is_empty()).then(|| Gang { group: Str::from(group), min, timeout_seconds, controller })
+    }
+}

@@ -1,0 +1,79 @@
+//! Builds and applies a family's rules with the plugins InterPodAffinity and PodTopologySpread.
+
+use std::sync::Arc;
+
+use fixedbitset::FixedBitSet;
+
+use super::{FamilyId, Made, Preferences, Relations, Rules};
+use crate::nodes::Nodes;
+use crate::plugins::{inter_pod_affinity, pod_topology_spread};
+use crate::profile::{Plugin, Profile};
+
+impl Relations {
+    /// Returns the filter rules of a family, and refreshes their tallies.
+    pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
+        let moment = self.moment(id);
+        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
+        let known = self.families[id].rules.as_ref().filter(|(made, _)| is_current(made));
+        let rules = match known {
+            Some((_, rules)) => rules.clone(),
+            None => {
+                self.sweep();
+                let pod = self.families[id].pod.clone();
+                let mut rules = Rules::default();
+                if profile.has(Plugin::InterPodAffinity) {
+                    inter_pod_affinity::rules(self, &pod, &mut rules);
+                }
+                if profile.has(Plugin::PodTopologySpread) {
+                    pod_topology_spread::rules(self, &profile.settings, &pod, &mut rules);
+                }
+                self.made += 1;
+                rules.serial = if rules.is_empty() { 0 } else { self.made };
+                let rules = Arc::new(rules);
+                self.families[id].rules = Some(((self.moment(id), profile.clone()), rules.clone()));
+                rules
+            }
+        };
+        rules.tallies().for_each(|tally| self.refresh(nodes, tally));
+        rules
+    }
+
+    /// Returns the scoring preferences of a family, and refreshes their tallies.
+    pub fn preferences(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Preferences> {
+        let moment = self.moment(id);
+        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
+        let known = self.families[id].preferences.as_ref().filter(|(made, _)| is_current(made));
+        let preferences = match known {
+            Some((_, preferences)) => preferences.clone(),
+            None => {
+                let pod = self.families[id].pod.clone();
+                let mut preferences = Preferences::default();
+                inter_pod_affinity::preferences(self, &profile.settings, &pod, &mut preferences);
+                pod_topology_spread::preferences(self, &profile.settings, &pod, &mut preferences);
+                let preferences = Arc::new(preferences);
+                self.families[id].preferences = Some(((self.moment(id), profile.clone()), preferences.clone()));
+                preferences
+            }
+        };
+        let even = preferences.even.iter().map(|even| even.tally);
+        even.chain(preferences.weighted.iter().map(|(_, tally)| *tally)).for_each(|tally| self.refresh(nodes, tally));
+        preferences
+    }
+
+    /// Whether the rules allow a node.
+    pub fn allow(&self, rules: &Rules, at: usize) -> bool {
+        inter_pod_affinity::lacks(self, rules, at).is_none() && pod_topology_spread::lacks(self, rules, at).is_none()
+    }
+
+    /// Whether the rules allow a node, or would without some of its pods.
+    pub fn may_allow(&self, rules: &Rules, at: usize) -> bool {
+        let lacks = pod_topology_spread::lacks(self, rules, at).or_else(|| inter_pod_affinity::lacks(self, rules, at));
+        lacks.is_none_or(|reason| reason.is_resolvable())
+    }
+
+    /// Removes the nodes that the rules exclude.
+    pub fn restrict(&self, rules: &Rules, nodes: &mut FixedBitSet) {
+        pod_topology_spread::restrict(self, rules, nodes);
+        inter_pod_affinity::restrict(self, rules, nodes);
+    }
+}
