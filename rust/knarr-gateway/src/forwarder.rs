@@ -29,7 +29,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::log;
 use crate::readiness::{Group, Probe, Readiness};
 
 /// Maximum number of concurrent connections; a node's agent has some dozens.
@@ -332,7 +331,7 @@ async fn follow(shared: &Shared) {
         };
         match shared.ready_one(candidates).await {
             Some(next) => {
-                log::line("info", "switching to another master", &[("master", &next)]);
+                tracing::info!(master = %next, "switching to another master");
                 shared.choose(Some(next));
             }
             None if health == Health::Gone => shared.choose(None),

@@ -24,7 +24,6 @@ pub mod gateway;
 pub mod health;
 mod leadership;
 mod limits;
-mod log;
 mod long_polls;
 pub mod metrics;
 pub mod native;

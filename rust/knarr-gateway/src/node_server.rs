@@ -28,7 +28,6 @@ use crate::conn::listen::{self, Peer, PeerCertificate};
 use crate::conn::tls::ServerTls;
 use crate::limits::clients::host;
 use crate::limits::shares::Shares;
-use crate::log;
 use crate::query::{self, Query};
 use crate::wire::body::{BodyError, ReplyBody};
 use crate::wire::reply::{self, Reply, reply, text};
@@ -137,7 +136,7 @@ impl NodeServer {
                 None => text(400, "Upgrade request required"),
             },
             Err(error) => {
-                log::line("error", "node handler failed", &[("path", &path), ("error", &error)]);
+                tracing::error!(%path, %error, "node handler failed");
                 text(500, "Internal Server Error\n")
             }
         }

@@ -34,7 +34,6 @@ use crate::limits::account::{Account, in_turns};
 use crate::limits::clients::{self, Client};
 use crate::limits::offload;
 use crate::limits::stream_usage;
-use crate::log;
 use crate::metrics::Labels;
 use crate::proxy;
 use crate::request_info::{RequestInfo, ResourcePath};
@@ -68,7 +67,7 @@ struct Call<'a> {
 
 impl Call<'_> {
     fn mutates(&self) -> bool {
-        !matches!(*self.parts.method.as_str().as_bytes(), [b'G' | b'H' | b'O', ..])
+        !matches!(self.parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
     }
 }
 
@@ -575,7 +574,7 @@ impl Gateway {
         match response {
             Ok(response) => response.into_reply(),
             Err(error) => {
-                log::line("error", "cold route failed", &[("path", &call.info.path), ("error", &error)]);
+                tracing::error!(path = %call.info.path, %error, "cold route failed");
                 reply::status(&Status::internal("the handler of this path failed; check the server's log"))
             }
         }

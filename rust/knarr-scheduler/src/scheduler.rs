@@ -263,8 +263,10 @@ impl Scheduler {
 
     /// The same for a pod that was read already.
     pub fn put(&mut self, mut pod: Pod) {
-        (pod.demands, pod.labels) = (self.demands.one(pod.demands), self.labels.one(pod.labels));
-        (pod.ties, pod.images) = (self.ties.one(pod.ties), self.images.one(pod.images));
+        pod.demands = self.demands.one(pod.demands);
+        pod.labels = self.labels.one(pod.labels);
+        pod.ties = self.ties.one(pod.ties);
+        pod.images = self.images.one(pod.images);
         pod.family = self.state.relations.join(&pod);
         let key = key_of(&pod.namespace, &pod.name);
         let before = self.pods.remove(&key);
@@ -344,7 +346,8 @@ impl Scheduler {
         if entry.pod.uid != assignment.uid || !entry.pod.node.is_empty() {
             return;
         }
-        let (pod, node) = (entry.pod.clone(), entry.placed_on.clone());
+        let pod = entry.pod.clone();
+        let node = entry.placed_on.clone();
         self.give_back(&key, now);
         if let Some(together) = binding.and_then(|binding| binding.together) {
             self.part(&together, now);
@@ -357,7 +360,8 @@ impl Scheduler {
     fn give_back(&mut self, key: &Key, now: Instant) {
         self.cancel_binding(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
-        let (pod, placed_on) = (entry.pod.clone(), entry.placed_on.take());
+        let pod = entry.pod.clone();
+        let placed_on = entry.placed_on.take();
         if let Some(node) = placed_on {
             self.uncount(&node, key, &pod);
             self.opened();
@@ -406,9 +410,11 @@ impl Scheduler {
                 continue;
             }
             self.state.profile = self.profiles[profile].0.clone();
-            let (own, lower) = (self.release(&key), self.lower(pod.priority));
+            let own = self.release(&key);
+            let lower = self.lower(pod.priority);
             self.load_reserved(&lower, -1);
-            let (first, plain) = (own.as_ref().and_then(|own| own.at), own.is_none() && lower.is_empty());
+            let first = own.as_ref().and_then(|own| own.at);
+            let plain = own.is_none() && lower.is_empty();
             let placed = match self.request_of(&pod) {
                 Ok(request) => {
                     let plain = plain && !request.is_special();
@@ -483,7 +489,9 @@ impl Scheduler {
         let needs = needs.map_err(|why| format!("0/{} nodes are available: {why}.", nodes.len()))?;
         let demands = Demands { volumes: needs.reaches, zones: needs.zones, ..(*pod.demands).clone() };
         request.demands = Arc::new(demands);
-        (request.attaches, request.exclusive, request.unbound) = (needs.attaches, needs.exclusive, needs.unbound);
+        request.attaches = needs.attaches;
+        request.exclusive = needs.exclusive;
+        request.unbound = needs.unbound;
         Ok(request)
     }
 

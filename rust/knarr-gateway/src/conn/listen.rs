@@ -24,7 +24,6 @@ use crate::conn::connections::{Connection, Connections, Open, StreamGuard};
 use crate::conn::revocable::{self, Severable, Tether};
 use crate::conn::tls::ServerTls;
 use crate::limits::open_files::connection_capacity;
-use crate::log;
 use crate::wire::reply::Reply;
 
 /// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
@@ -127,7 +126,7 @@ pub async fn serve(
             Ok(accepted) => accepted,
             Err(error) => {
                 // Probably out of descriptors: wait until some are closed instead of spinning.
-                log::line("error", "accept failed", &[("error", &error)]);
+                tracing::error!(%error, "accept failed");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

@@ -23,7 +23,7 @@ pub trait Channels {
     /// Forwards the client's data to the kubelet's streams.
     fn feed(&self, session: &mut Session, input: Input);
     /// The message to the client for a stream's bytes; None if they are kept.
-    fn say(&self, stream: StreamId, data: &[u8]) -> Option<Output>;
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output>;
     /// The final message to the client.
     fn last(&self) -> Option<Output> {
         None
@@ -112,7 +112,7 @@ pub async fn carry(
             for event in events {
                 match event {
                     Event::Data { stream, data } => {
-                        let Some(output) = channels.say(stream, &data) else { continue };
+                        let Some(output) = channels.encode_output(stream, &data) else { continue };
                         if to_client.send(message(output)).await.is_err() {
                             break 'read;
                         }

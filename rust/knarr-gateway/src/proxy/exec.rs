@@ -134,7 +134,7 @@ impl Channels for Opened {
         }
     }
 
-    fn say(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
         let (channel, _) = *self.streams.iter().find(|(_, known)| *known == stream)?;
         if channel == channel::ERROR && !self.protocol.has_status() {
             let mut verdict = self.verdict.lock();

@@ -76,7 +76,7 @@ impl Pairs {
     /// The first bytes of each channel.
     fn greeting(&self) -> Vec<Output> {
         let streams = self.pairs.iter().flat_map(|pair| [(pair.data, pair.port), (pair.error, pair.port)]);
-        streams.filter_map(|(stream, port)| self.say(stream, &port.to_le_bytes())).collect()
+        streams.filter_map(|(stream, port)| self.encode_output(stream, &port.to_le_bytes())).collect()
     }
 }
 
@@ -90,7 +90,7 @@ impl Channels for Pairs {
         }
     }
 
-    fn say(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output> {
         let mut places = self.pairs.iter().enumerate();
         let (place, pair) = places.find(|(_, pair)| pair.data == stream || pair.error == stream)?;
         let channel = u8::try_from(2 * place + usize::from(pair.error == stream)).ok()?;

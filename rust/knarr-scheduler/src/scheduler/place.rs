@@ -67,13 +67,16 @@ impl Scheduler {
         // Writing into full lists is twice as fast as appending.
         feasible.resize(wanted, Ordinal(0));
         scores.resize(wanted, 0);
-        let (mut found, mut last) = (0, *start);
+        let mut found = 0;
+        let mut last = *start;
         for index in around(open, *start) {
             let at = Ordinal(index as u32);
             let score = rate(class, &state.profile, &state.nodes, at);
             if score != FULL && (plain_load || plugins::load_filter(state, at, request)) {
-                (feasible[found], scores[found]) = (at, i64::from(score));
-                (found, last) = (found + 1, index);
+                feasible[found] = at;
+                scores[found] = i64::from(score);
+                found = found + 1;
+                last = index;
                 if found == wanted {
                     break;
                 }
@@ -84,8 +87,6 @@ impl Scheduler {
         if feasible.is_empty() {
             let message = explain(state, request);
             if plain {
-                let State { profile, nodes, .. } = &self.state;
-                let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
                 class.hopeless.put(moment, i64::MAX, &message);
             }
             return Err(message);
@@ -101,14 +102,16 @@ impl Scheduler {
     }
 
     pub(super) fn moment(&self, request: &Request) -> Moment {
-        let (rules, changes) = (request.rules.serial, self.state.relations.changes(&request.rules));
+        let rules = request.rules.serial;
+        let changes = self.state.relations.changes(&request.rules);
         Moment { openings: self.openings, rules, changes }
     }
 
     /// Removes the nodes that the relations to other pods exclude. A node must be possible with and without the pods
     /// that have reserved resources there.
     fn respect(&mut self, request: &Request, promised: &[(Ordinal, Arc<Pod>)]) {
-        let (State { nodes, relations, .. }, open) = (&mut self.state, &mut self.scratch.open);
+        let State { nodes, relations, .. } = &mut self.state;
+        let open = &mut self.scratch.open;
         relations.restrict(&request.rules, open);
         relations.trying = true;
         for (at, _) in promised {
@@ -124,7 +127,8 @@ impl Scheduler {
 
     /// Writes the weighted scores of the feasible nodes.
     pub(super) fn score(&mut self, request: &Request) {
-        let (State { profile, nodes, .. }, Scratch { feasible, scores, .. }) = (&self.state, &mut self.scratch);
+        let State { profile, nodes, .. } = &self.state;
+        let Scratch { feasible, scores, .. } = &mut self.scratch;
         let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
         scores.clear();
         scores.extend(feasible.iter().map(|at| i64::from(rate(class, profile, nodes, *at))));
@@ -170,7 +174,8 @@ impl Scheduler {
         if weight > 0 && image_locality::score(nodes, &request.images, feasible, column) {
             add(weight, column);
         }
-        let (spread, affinity) = (profile.weight(Plugin::PodTopologySpread), profile.weight(Plugin::InterPodAffinity));
+        let spread = profile.weight(Plugin::PodTopologySpread);
+        let affinity = profile.weight(Plugin::InterPodAffinity);
         if spread == 0 && affinity == 0 {
             return;
         }
@@ -210,7 +215,8 @@ impl Scheduler {
             let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
             self.scratch.open.clone_from(&class.admitted);
             self.respect(&request, &[]);
-            let (state, Scratch { open, feasible, .. }) = (&self.state, &mut self.scratch);
+            let state = &self.state;
+            let Scratch { open, feasible, .. } = &mut self.scratch;
             feasible.clear();
             let open = open.ones().map(|index| Ordinal(index as u32));
             feasible.extend(open.filter(|at| plugins::load_filter(state, *at, &request)));
@@ -258,7 +264,8 @@ const BITS: usize = usize::BITS as usize;
 pub(super) fn around(set: &FixedBitSet, start: usize) -> Around<'_> {
     let words = set.as_slice();
     let start = if start / BITS < words.len() { start } else { 0 };
-    let (at, mask) = (start / BITS, usize::MAX << (start % BITS));
+    let at = start / BITS;
+    let mask = usize::MAX << (start % BITS);
     Around { words, at, word: words.get(at).map_or(0, |word| word & mask), left: words.len(), last: !mask }
 }
 

@@ -19,7 +19,6 @@ use tokio::time::{sleep, timeout};
 use super::items;
 use super::jwt::{Jwt, Key};
 use crate::conn::outbound;
-use crate::log;
 use crate::proxy::locate::Address;
 
 /// A key that the provider has withdrawn works for at most this long.
@@ -132,8 +131,7 @@ impl Shared {
             let result = result.unwrap_or_else(|_| Err(format!("no response in {} s", FETCH_TIMEOUT.as_secs())));
             let interval = if result.is_ok() { REFRESH } else { RETRY };
             if let Some(error) = result.as_ref().err().filter(|error| self.fetched.borrow().error != **error) {
-                let message = "the keys of an OIDC provider could not be fetched";
-                log::line("warning", message, &[("issuer", &self.source.issuer), ("error", error)]);
+                tracing::warn!(issuer = %self.source.issuer, %error, "the keys of an OIDC provider could not be fetched");
             }
             self.fetched.send_modify(|fetched| {
                 fetched.count += 1;

@@ -22,7 +22,6 @@ use ring::digest::{SHA256, digest};
 use tokio::runtime::Handle;
 
 use crate::conn::tls;
-use crate::log;
 use jwt::Jwt;
 use keys::{KeySet, Source};
 use mapping::Mapping;
@@ -155,11 +154,7 @@ impl Login {
             Err(why) => {
                 if provider.logged.swap(now, Ordering::Relaxed) != now {
                     let reason: String = why.chars().take(512).collect();
-                    log::line(
-                        "warning",
-                        "an OIDC token was rejected",
-                        &[("issuer", &jwt.issuer()), ("reason", &reason)],
-                    );
+                    tracing::warn!(issuer = %jwt.issuer(), %reason, "an OIDC token was rejected");
                 }
                 Some(Err(why))
             }
