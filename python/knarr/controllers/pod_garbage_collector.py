@@ -1,12 +1,15 @@
 """Deletes pods that no kubelet will ever remove.
 
 These are pods on a node that is gone (after 40 s, in case it comes back), pods that are deleted but were never
-bound or whose node is out of service, and finished pods beyond a threshold of 12,500 (evicted ones first, then the
-oldest). Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
+bound or whose node is out of service, and finished pods beyond a threshold of 12,500. The namespaces with the most
+lose their evicted pods first, then their oldest. Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
 """
 
 from __future__ import annotations
 
+import itertools
+from collections import defaultdict
+from collections.abc import Iterator
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -75,9 +78,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if 0 < limit < sum(phases.get(phase, 0) for phase in _ENDED):
         ended = (pod for phase in _ENDED for pod in pods.with_field(_PHASE, phase))
         finished = [pod for pod in ended if pod.deleted is None and pod.node not in gone]
-        finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.name, pod.namespace))
-        plan.writes += [_delete(pod) for pod in finished[:-limit]]
+        plan.writes += map(_delete, _surplus(finished, limit))
     return plan
+
+
+def _surplus(finished: list[Pod], limit: int) -> list[Pod]:
+    """The pods beyond the limit. Deleting them cuts the largest namespaces to the same size."""
+    finished.sort(key=lambda pod: (pod.reason != "Evicted", pod.created or "", pod.name, pod.namespace), reverse=True)
+    ranks: defaultdict[str, Iterator[int]] = defaultdict(itertools.count)
+    ranked = [(next(ranks[pod.namespace]), pod) for pod in finished]
+    return [pod for _, pod in sorted(ranked, key=lambda pair: pair[0])[limit:]]
 
 
 def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) -> list[str]:

@@ -30,7 +30,7 @@ from knarr.controllers.runtime.leadership import HEADER, Leadership
 from knarr.controllers.runtime.lease import Election, lead
 from knarr.controllers.runtime.metrics import Metrics, serve_port, serve_socket
 from knarr.controllers.runtime.runner import Runner
-from knarr.controllers.runtime.shares import CpuShares
+from knarr.controllers.runtime.shares import Shares
 from knarr.controllers.runtime.sources import CatalogSources, Source
 from knarr.kits.tasks import supervise
 
@@ -179,7 +179,7 @@ async def _act(
     own. They may rely on their number of workers."""
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
-    shares = CpuShares()
+    shares = Shares()
     try:
         for controller in controllers:
             bound, shared = bind(controller, views, settings), None if controller in operators else shares

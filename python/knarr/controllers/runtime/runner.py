@@ -11,6 +11,7 @@ import json
 import logging
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import nullcontext
 from typing import Final
 
 from knarr._core import Ownership
@@ -32,7 +33,7 @@ from knarr.controllers.runtime.declare import (
 from knarr.controllers.runtime.metrics import Metrics
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.queue import WorkQueue
-from knarr.controllers.runtime.shares import CpuShares, has_namespace_keys
+from knarr.controllers.runtime.shares import Shares, has_namespace_keys
 from knarr.controllers.runtime.sources import Source
 from knarr.controllers.runtime.steps import step_of
 from knarr.controllers.runtime.wakes import Every, Itself, Wakes
@@ -58,9 +59,12 @@ _PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is 
 
 
 class Runner:
-    """client: called once, at the first write. Returns a client with this controller's own user. may_act: whether
-    the process still holds its Lease. shares: for knarr's own controllers. With it, a controller that has several
-    workers also gets spare ones, so that a namespace that pauses or writes slowly holds up no other."""
+    """Runs the workers of one controller.
+
+    client: returns a client with this controller's own user. It is called at the first write.
+    may_act: whether the process still holds its Lease.
+    shares: for knarr's own controllers. It adds spare workers, so that a namespace that pauses holds up no other.
+    """
 
     def __init__(
         self,
@@ -70,12 +74,14 @@ class Runner:
         client: Callable[[str], Awaitable[HttpClient]],
         metrics: Metrics,
         may_act: Callable[[], bool] = lambda: True,
-        shares: CpuShares | None = None,
+        shares: Shares | None = None,
     ) -> None:
         self._may_act = may_act
         self.controller = controller
         self.queue = WorkQueue(metrics.queue(controller.name), self._namespace_of, controller.workers)
-        self._shares = shares if controller.workers > 1 else None
+        self._shares = shares
+        # A controller with one worker relies on handling one key at a time. Its spare workers only wait out pauses.
+        self._serial_lock = asyncio.Lock() if controller.workers == 1 else None
         self._has_namespace_keys = has_namespace_keys(controller)
         self._identities: dict[Resource, Lens[Identity]] = {}
         self._views = views
@@ -182,7 +188,9 @@ class Runner:
             key = await self.queue.take()
             try:
                 if not self._must_wait(key):
-                    await self._handle(key)
+                    await self._wait_for_share(key)
+                    async with self._serial_lock or nullcontext():
+                        await self._handle(key)
             except (GeneratorExit, KeyboardInterrupt, SystemExit):
                 raise
             except BaseException as error:  # a panic in the core is no Exception
@@ -242,14 +250,14 @@ class Runner:
         return True
 
     async def _handle(self, key: str) -> None:
-        await self._wait_for_share(key)
         await self._wait_for_lease()
         started = time.perf_counter()
         answers: dict[Question, Object | ApiError] = {}
         while isinstance(plan := await self._reconcile(key, answers), tuple):
             asked = time.perf_counter()
             answers |= zip(plan, await self._ask(plan), strict=True)
-            await self._wait_for_share(key)
+            if self._serial_lock is None:
+                await self._wait_for_share(key)
             started += time.perf_counter() - asked
         await self._wait_for_lease()
         if all(write.subresource == "status" for write in plan.writes):
@@ -357,10 +365,13 @@ class Runner:
         return failure
 
     async def _execute_writes(self, client: HttpClient, key: str, writes: list[Write]) -> ApiError | None:
-        """All in one call of the core, which wakes this loop once, when everything is written or something has
-        failed."""
+        """Sends the writes and records their Events. Returns the first failure."""
         self._metrics.writes += len(writes)
-        outcomes = await client.execute([step_of(write) for write in writes])
+        steps = [step_of(write) for write in writes]
+        if self._shares is None or self._serial_lock:
+            outcomes = await client.execute(steps)
+        else:
+            outcomes = await self._shares.execute(self.queue.namespace(key), client, steps)
         failure: ApiError | None = None
         newest: dict[Source, int] = {}
         for write, outcome in zip(writes, outcomes, strict=True):

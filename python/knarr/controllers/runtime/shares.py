@@ -1,19 +1,26 @@
-"""Each namespace's share of the controllers: whose work a key is, and how long a namespace may compute."""
+"""Each namespace's share of the controllers: their CPU time, and their concurrent writes."""
 
 from __future__ import annotations
 
 import asyncio
 import math
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 from typing import Final
+from weakref import WeakValueDictionary
 
+from knarr.client.errors import ApiError
+from knarr.client.http import HttpClient, Outcomes, Step
 from knarr.client.resources import NAMESPACES
 from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
 
 FREE_SECONDS: Final = 0.005
 """The CPU time of one reconcile that causes no pause. Ordinary ones take far less."""
-_CONTENDED_SECONDS: Final = 10.0  # how long after another namespace's reconcile there are pauses
+_CONTENDED_SECONDS: Final = 10.0  # how long after another namespace's reconcile the shares apply
+CONTENDED_WRITES: Final = 16
+"""The concurrent writes of a namespace's large plans while other namespaces have work."""
+_UNCONTENDED_WRITES: Final = 128  # after this many, a plan checks again whether its namespace is alone
 
 
 def has_namespace_keys(controller: Controller) -> bool:
@@ -27,14 +34,12 @@ def has_namespace_keys(controller: Controller) -> bool:
 
 @dataclass(slots=True)
 class _Pause:
-    """until: on the event loop's clock. line: keeps the order of the waiting reconciles."""
-
-    until: float = 0.0
+    until: float = 0.0  # on the event loop's clock
     waiting: int = 0
-    line: asyncio.Lock = field(default_factory=asyncio.Lock)
+    line: asyncio.Lock = field(default_factory=asyncio.Lock)  # keeps the order of the waiting reconciles
 
 
-class CpuShares:
+class Shares:
     """After a long reconcile, its namespace pauses for as long again, in all controllers.
 
     Taking turns is not enough. A reconcile blocks the event loop, and a rollout needs dozens of iterations of that
@@ -44,6 +49,7 @@ class CpuShares:
 
     def __init__(self) -> None:
         self._pauses: dict[str, _Pause] = {}
+        self._write_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._last = ("", -math.inf)  # the namespace and time of the last reconcile
         self._other_at = -math.inf  # the time of the last one in any other namespace
 
@@ -54,7 +60,7 @@ class CpuShares:
         if namespace != self._last[0]:
             self._other_at = self._last[1]
         self._last = namespace, now
-        if seconds <= FREE_SECONDS or now - seconds - self._other_at > _CONTENDED_SECONDS:
+        if seconds <= FREE_SECONDS or not self._is_contended(namespace, now - seconds):
             return
         self._pauses = {name: pause for name, pause in self._pauses.items() if pause.waiting or pause.until > now}
         pause = self._pauses.setdefault(namespace, _Pause())
@@ -72,3 +78,32 @@ class CpuShares:
                     await asyncio.sleep(left)
         finally:
             pause.waiting -= 1
+
+    async def execute(self, namespace: str, client: HttpClient, steps: list[Step]) -> Outcomes:
+        """Like `client.execute`. While other namespaces have work, the large plans of one namespace send a single small
+        batch at a time, so that the others' writes do not queue behind hundreds."""
+        if not namespace or len(steps) <= CONTENDED_WRITES:
+            return await client.execute(steps)
+        lock = self._write_locks.setdefault(namespace, asyncio.Lock())
+        groups = [group for group, *_ in steps]
+        unsent = sorted(range(len(steps)), key=groups.__getitem__)
+        outcomes: Outcomes = [None] * len(steps)
+        last_group = math.inf
+        while unsent:
+            is_contended = self._is_contended(namespace, asyncio.get_running_loop().time())
+            size = CONTENDED_WRITES if is_contended else _UNCONTENDED_WRITES
+            batch = [index for index in unsent[:size] if groups[index] <= last_group]
+            if not batch:
+                break
+            del unsent[:size]
+            async with lock if is_contended else nullcontext():
+                results = await client.execute([steps[index] for index in batch])
+            for index, outcome in zip(batch, results, strict=True):
+                outcomes[index] = outcome
+                if isinstance(outcome, ApiError):
+                    last_group = groups[index]
+        return outcomes
+
+    def _is_contended(self, namespace: str, now: float) -> bool:
+        last_namespace, last_at = self._last
+        return now - (self._other_at if namespace == last_namespace else last_at) <= _CONTENDED_SECONDS
