@@ -46,12 +46,12 @@ class Event:
     type: Literal["Normal", "Warning"] = "Normal"
 
 
-class _Sent(NamedTuple):
+class _SentEvent(NamedTuple):
     name: str
     times: int
 
 
-class _Due(NamedTuple):
+class _PendingEvent(NamedTuple):
     """Equal events that are sent as one. at: the times of the first and the last."""
 
     event: Event
@@ -67,7 +67,7 @@ class Correlator:
         self._buckets: OrderedDict[Any, tuple[float, float]] = OrderedDict()
         self._similar: OrderedDict[Any, tuple[float, set[str]]] = OrderedDict()
 
-    def judge(self, event: Event, now: float) -> tuple[tuple[str, ...], str] | None:
+    def correlate(self, event: Event, now: float) -> tuple[tuple[str, ...], str] | None:
         """The key under which equal events are counted, and the message to send; None: dropped."""
         ref = event.regarding
         subject = (ref.get("kind", ""), ref.get("namespace", ""), ref["name"], ref.get("uid", ""))
@@ -78,10 +78,10 @@ class Correlator:
             messages = set()
         if len(messages) < _SIMILAR_MAX:
             messages.add(message)
-        _keep(self._similar, kind, (now, messages))
+        _put_lru(self._similar, kind, (now, messages))
         tokens, at = self._buckets.get(subject, (float(_BURST), now))
         tokens = min(float(_BURST), tokens + (now - at) / _REFILL)
-        _keep(self._buckets, subject, (tokens - 1 if tokens >= 1 else tokens, now))
+        _put_lru(self._buckets, subject, (tokens - 1 if tokens >= 1 else tokens, now))
         if tokens < 1:
             return None
         if len(messages) >= _SIMILAR_MAX:
@@ -97,24 +97,24 @@ class Recorder:
         self._client = client
         self._source = {"component": component, "host": host} if host else {"component": component}
         self._correlator = Correlator()
-        self._sent: OrderedDict[tuple[str, ...], _Sent] = OrderedDict()
+        self._sent: OrderedDict[tuple[str, ...], _SentEvent] = OrderedDict()
         self._names = 0  # distinguishes the names of events that are created in the same nanosecond
-        self._due: dict[str, dict[tuple[str, ...], _Due]] = {}  # by namespace
+        self._due: dict[str, dict[tuple[str, ...], _PendingEvent]] = {}  # by namespace
         self._due_count = 0
         self._woken = asyncio.Event()
         self.dropped = 0
 
     def record(self, event: Event) -> None:
-        judged = self._correlator.judge(event, time.monotonic())
-        if judged is None:
+        correlated = self._correlator.correlate(event, time.monotonic())
+        if correlated is None:
             self.dropped += 1
             return
-        key, message = judged
+        key, message = correlated
         now = format_time(clock.now())
         due = self._due.setdefault(event.regarding.get("namespace", ""), {})
         before = due.get(key)
         first, times = (before.at[0], before.times) if before is not None else (now, 0)
-        due[key] = _Due(replace(event, message=message), message, times + 1, (first, now))
+        due[key] = _PendingEvent(replace(event, message=message), message, times + 1, (first, now))
         self._due_count += before is None
         if self._due_count > _DUE_MAX:
             namespace, longest = max(self._due.items(), key=lambda item: len(item[1]))
@@ -134,14 +134,14 @@ class Recorder:
             if expired:  # an hour after the last one, a new event is created
                 await self._send(expired)
 
-    async def _send(self, due: dict[tuple[str, ...], _Due]) -> dict[tuple[str, ...], _Due]:
+    async def _send(self, due: dict[tuple[str, ...], _PendingEvent]) -> dict[tuple[str, ...], _PendingEvent]:
         """Returns the events whose existing object to update is gone."""
         sent = [self._sent.get(key) for key in due]
         outcomes = await self._client.execute(list(map(self._step, due.values(), sent)))
-        expired: dict[tuple[str, ...], _Due] = {}
+        expired: dict[tuple[str, ...], _PendingEvent] = {}
         for (key, each), known, outcome in zip(due.items(), sent, outcomes, strict=True):
             if isinstance(outcome, Written):
-                _keep(self._sent, key, _Sent(outcome.name, (known.times if known else 0) + each.times))
+                _put_lru(self._sent, key, _SentEvent(outcome.name, (known.times if known else 0) + each.times))
             elif isinstance(outcome, NotFound) and known is not None:
                 self._sent.pop(key, None)
                 expired[key] = each
@@ -150,7 +150,7 @@ class Recorder:
                 _log.info("event not recorded", extra={"reason": each.event.reason, "error": str(outcome)})
         return expired
 
-    def _step(self, due: _Due, known: _Sent | None) -> Step:
+    def _step(self, due: _PendingEvent, known: _SentEvent | None) -> Step:
         event, message, times, (first, last) = due
         namespace = event.regarding.get("namespace") or "default"
         if known is not None:
@@ -176,7 +176,7 @@ class Recorder:
         return 0, "POST", EVENTS.path(namespace), body, "application/json", "", ""
 
 
-def _keep(table: OrderedDict[Any, Any], key: Any, value: Any) -> None:
+def _put_lru(table: OrderedDict[Any, Any], key: Any, value: Any) -> None:
     table[key] = value
     table.move_to_end(key)
     if len(table) > _CACHE:

@@ -49,7 +49,7 @@ class Plan(Sequence["str | None"]):
 
 
 class Report(NamedTuple):
-    """What was said about one node. reasons: why it did not fit. scores: by plugin, weighted. Both are empty if the
+    """The results for one node. reasons: why it did not fit. scores: by plugin, weighted. Both are empty if the
     node was not examined, because enough others had been found."""
 
     reasons: list[str]
@@ -62,7 +62,11 @@ class Report(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A decision. node: None if there was none; `reason` says why. nodes: what was said about each node."""
+    """A decision.
+
+    node: None if there was none; `reason` says why.
+    nodes: the results for each node.
+    """
 
     node: str | None
     reason: str

@@ -46,7 +46,7 @@ class Plugin:
         return None
 
 
-class _Slow(Exception):
+class _PluginTimeout(Exception):
     """A plugin did not return in time."""
 
 
@@ -73,8 +73,8 @@ class Caller:
 
         def attempt(numbers: list[int]) -> Iterator[Given]:
             try:
-                yield self._within(lambda: work(numbers))
-            except _Slow:
+                yield self._run_with_timeout(lambda: work(numbers))
+            except _PluginTimeout:
                 yield failed(numbers, f"did not return within {self._plugin.timeout:g} s")
             except Exception as error:  # noqa: BLE001 - whatever the user's code raises
                 if len(numbers) == 1:
@@ -93,10 +93,10 @@ class Caller:
         if concerned:
             yield from attempt(concerned)
 
-    def _within(self, work: Callable[[], T]) -> T:
+    def _run_with_timeout(self, work: Callable[[], T]) -> T:
         """Run this in a thread, which cannot be stopped if it takes too long."""
         if self._running is not None and self._running.is_alive():
-            raise _Slow
+            raise _PluginTimeout
         results: list[T] = []
         errors: list[Exception] = []
 
@@ -112,7 +112,7 @@ class Caller:
         if errors:
             raise errors[0]
         if not results:
-            raise _Slow
+            raise _PluginTimeout
         return results[0]
 
 

@@ -93,7 +93,7 @@ class Snapshot:
         then nothing was decided.
         """
         if cpu is not None or memory is not None:
-            return self._decide_alike(pods, cpu, memory)
+            return self._decide_replicas(pods, cpu, memory)
         if pods is None:
             names = self.waiting
             objects = [self._pods[name] for name in names] if self._callers else []
@@ -157,7 +157,7 @@ class Snapshot:
             self._pods.pop((pod.namespace, pod.name), None)
         return Plan(names, nodes, memoryview(positions), reasons, evicted)
 
-    def _decide_alike(self, pod: Any, cpu: Any, memory: Any) -> Plan:
+    def _decide_replicas(self, pod: Any, cpu: Any, memory: Any) -> Plan:
         if not isinstance(pod, Mapping) or pod.get("kind", "Pod") != "Pod" or cpu is None or memory is None:
             raise TypeError("cpu and memory are given together, with one Pod")
         if self._callers:

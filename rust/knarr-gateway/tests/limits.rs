@@ -129,6 +129,17 @@ async fn the_rate_of_a_client_is_limited() {
     until(200, async || busy.response("GET", MAPS, &[], "").await).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn more_service_accounts_do_not_raise_the_rate_of_a_namespace() {
+    let (world, _, other) = world(FlowLimits { rate: 1, burst: 1, ..FlowLimits::default() }).await;
+    service_accounts(&world).await;
+    let count = std::cell::Cell::new(0);
+    let new_client = || user(&world, &format!("system:serviceaccount:team:a{}", count.replace(count.get() + 1)));
+    let rejected = until(429, async || new_client().response("GET", MAPS, &[], "").await).await;
+    assert_rejected(rejected, "2 requests per second for one user").await;
+    assert_eq!(other.ask("GET", MAPS, &[], "").await.0, 200);
+}
+
 /// Starts a request whose body never arrives. The server asks for the body once it has counted the request.
 async fn stalled_upload(client: &Client, query: &str, bytes: usize) -> impl AsyncReadExt + Unpin + use<> {
     let mut stream = client.tls(b"http/1.1").await;

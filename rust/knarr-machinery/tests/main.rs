@@ -17,3 +17,4 @@ mod renewals;
 mod subresources;
 mod verbs;
 mod versions;
+mod tenants;

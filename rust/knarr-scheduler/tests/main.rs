@@ -10,3 +10,4 @@ mod relations;
 mod snapshot;
 mod volume_binding;
 mod volumes;
+mod tenants;

@@ -66,18 +66,18 @@ class Credentials:
             "spec": {"expirationSeconds": _TOKEN_SECONDS},
         }
         try:
-            answer = await self._ask(account, request)
+            answer = await self._request_token(account, request)
         except NotFound:
-            await self._make(account)
-            answer = await self._ask(account, request)
+            await self._create_account(account)
+            answer = await self._request_token(account, request)
         status = answer["status"]
         expires = parse_time(status["expirationTimestamp"])
         return status["token"], max(10.0, (expires - datetime.now(expires.tzinfo)).total_seconds())
 
-    async def _ask(self, account: str, request: Object) -> Object:
+    async def _request_token(self, account: str, request: Object) -> Object:
         return await self._client.create(SERVICE_ACCOUNTS, request, _NAMESPACE, name=account, subresource="token")
 
-    async def _make(self, account: str) -> None:
+    async def _create_account(self, account: str) -> None:
         namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": _NAMESPACE}}
         body = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": account, "namespace": _NAMESPACE}}
         try:

@@ -49,9 +49,14 @@ R = TypeVar("R")
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """A kind that a controller reads. row: the NamedTuple. wakes: which keys its changes wake (wakes.py); without
-    any, it is only read. indexes: paths for `with_field`; labels: whether selectors are used. counts: classes like
-    `Alike`."""
+    """A kind that a controller reads.
+
+    row: the NamedTuple.
+    wakes: which keys its changes wake (wakes.py); without any, it is only read.
+    indexes: paths for `with_field`.
+    labels: whether selectors are used.
+    counts: classes like `Alike`.
+    """
 
     resource: Resource
     row: type[Any]
@@ -75,13 +80,19 @@ class Writes:
 
 @dataclass(frozen=True, slots=True)
 class Controller:
-    """name: like kube-controller-manager's, without "-controller" if that has it too; account: its ServiceAccount in
-    kube-system. reconcile: a pure function, or a coroutine function if it has effects outside the cluster. workers: how
-    many keys are processed at once. catalog: it reads the metadata of every resource, and may write any of them.
-    source: the source of its Events; by default its account. ownership: its keys are the uids of objects whose owners
-    are missing or being deleted, and of objects with dependents that are being deleted or have disappeared. initial:
-    keys that are queued at the start, for work that no change causes. extra_rules: RBAC beyond the declared writes and
-    reads."""
+    """The declaration of a controller.
+
+    name: like kube-controller-manager's, without "-controller" if that has it too.
+    account: its ServiceAccount in kube-system.
+    reconcile: a pure function, or a coroutine function if it has effects outside the cluster.
+    workers: how many keys are processed at once.
+    catalog: it reads the metadata of every resource, and may write any of them.
+    source: the source of its Events; by default its account.
+    ownership: its keys are the uids of objects whose owners are missing or being deleted, and of objects with
+        dependents that are being deleted or have disappeared.
+    initial: keys that are queued at the start, for work that no change causes.
+    extra_rules: RBAC beyond the declared writes and reads.
+    """
 
     name: str
     account: str
@@ -179,9 +190,13 @@ class Outdated(Exception):
 
 class Views:
     """What one controller reads: `views[Pod]` is the lens of its row class, and `views.counts(Alike)` what the view
-    counts for it. `catalog`: the metadata of every resource, if declared. `settings`: values from the start of the
-    process (the root CA, grace periods). `memory`: what a controller has seen and when, if the API does not record it.
-    A restart loses it, which may only cause a longer wait."""
+    counts for it.
+
+    `catalog`: the metadata of every resource, if declared.
+    `settings`: values from the start of the process (the root CA, grace periods).
+    `memory`: what a controller has seen and when, if the API does not record it. A restart loses it, which may only
+        cause a longer wait.
+    """
 
     __slots__ = ("_answers", "_lenses", "catalog", "memory", "settings")
 
@@ -221,11 +236,17 @@ class Views:
 
 @dataclass(slots=True)
 class Catalog:
-    """Every resource of the server that can be listed and deleted. entries: those with a view of their metadata.
-    unseen: those without (events). complete: whether discovery succeeded for all groups; failures: its errors for the
-    others. unlisted: the errors for resources that may have dependents, but no view yet. former: the last views of
-    resources that have left, by group and kind. singly_deleted: entries without the verb deletecollection.
-    api_services: the uids of the APIServices that named a Service when the last discovery began."""
+    """Every resource of the server that can be listed and deleted.
+
+    entries: those with a view of their metadata.
+    unseen: those without (events).
+    complete: whether discovery succeeded for all groups.
+    failures: its errors for the others.
+    unlisted: the errors for resources that may have dependents, but no view yet.
+    former: the last views of resources that have left, by group and kind.
+    singly_deleted: entries without the verb deletecollection.
+    api_services: the uids of the APIServices that named a Service when the last discovery began.
+    """
 
     entries: dict[Resource, Lens[Meta]] = field(default_factory=dict)
     unseen: list[Resource] = field(default_factory=list)
@@ -308,7 +329,7 @@ def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tu
     for watch in controller.watches:
         view = views[watch.resource]
         for wakes in watch.wakes:
-            # Whose labels are indexed is claimed by them, also where no row has them.
+            # Selectors read indexed labels, so their changes count even if no row has them.
             seen = (*paths_of(watch.row), *(("metadata.labels",) if watch.labels else ()))
             fields = list(dict.fromkeys(wakes.fields if wakes.fields is not None else seen))
             match wakes:

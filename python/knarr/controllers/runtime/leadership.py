@@ -34,22 +34,22 @@ class Leadership:
     def __init__(self, client: Client) -> None:
         self._client = client
 
-    async def won(self, sources: Collection[Source]) -> int:
+    async def wait_until_leading(self, sources: Collection[Source]) -> int:
         """Wait until the server leads, and the sources have seen everything that earlier leaders wrote. Otherwise the
         controllers might repeat work. Returns the term."""
         while True:
-            term, revision = await self._ask(0)
-            if term and await _reached(sources, revision):
+            term, revision = await self._poll(0)
+            if term and await _wait_for_revision(sources, revision):
                 _log.info("the server leads", extra={"term": term})
                 return term
 
-    async def lost(self, term: int) -> None:
+    async def wait_until_lost(self, term: int) -> None:
         """Wait until the server no longer leads in this term."""
-        while (await self._ask(term))[0] == term:
+        while (await self._poll(term))[0] == term:
             pass
         _log.info("the server no longer leads", extra={"term": term})
 
-    async def _ask(self, known: int) -> tuple[int, int]:
+    async def _poll(self, known: int) -> tuple[int, int]:
         """The term in which the server leads (0 for none), and the revision that the views must reach.
 
         The server responds when the term differs from the known one, or after a while. With a new term, it also sends
@@ -67,7 +67,7 @@ class Leadership:
             return answer["term"], answer["revision"]
 
 
-async def _reached(sources: Collection[Source], revision: int) -> bool:
+async def _wait_for_revision(sources: Collection[Source], revision: int) -> bool:
     """Whether all views reach a revision in time."""
     deadline = time.monotonic() + _CATCH_UP
     while any(source.view.revision() < revision for source in sources):

@@ -39,7 +39,7 @@ async def lead(election: Election | None, stop: asyncio.Event, work: Callable[[]
     tasks: list[asyncio.Task[None]] = []
     try:
         if election is not None:
-            if not await _first(stop, election.acquire()):
+            if not await _run_until_stopped(stop, election.acquire()):
                 return
             tasks.append(asyncio.create_task(election.hold()))
         tasks.append(asyncio.create_task(work()))
@@ -56,7 +56,7 @@ async def lead(election: Election | None, stop: asyncio.Event, work: Callable[[]
             await election.release()
 
 
-async def _first(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
+async def _run_until_stopped(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
     """Whether the work ended before the stop."""
     task, stopping = asyncio.create_task(work), asyncio.create_task(stop.wait())
     await asyncio.wait([task, stopping], return_when=asyncio.FIRST_COMPLETED)
@@ -81,7 +81,7 @@ class Election:
         return time.monotonic() < self._valid_until
 
     async def acquire(self) -> None:
-        """Return as the holder."""
+        """Wait until this candidate holds the Lease."""
         while True:
             if await self._try():
                 break

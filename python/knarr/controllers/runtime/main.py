@@ -42,12 +42,20 @@ _LEASE: Final = "knarr-controllers"
 @earlier_order(5, "on_ready", "own_accounts", "metrics_port", "settings", when=lambda value: not isinstance(value, int))
 @dataclass(slots=True)
 class RunConfig:
-    """kubeconfig: a file; None: like kubectl. servers: used instead of the kubeconfig's server. root_ca: the file with
-    the cluster's CA for kube-root-ca.crt (None: that controller does not run). controllers: names, None for all.
-    leader_elect: acquire a Lease first. beside_server: the server is a knarr master on this machine; act only while it
-    leads. on_ready: called once, when every list is complete. own_accounts: use a ServiceAccount for each controller,
-    otherwise the process's own user. settings: grace periods etc., see the controllers. metrics_port: serves
-    /metrics on loopback. metrics_socket: serves them to the API server on this machine."""
+    """The configuration of the controllers' process.
+
+    kubeconfig: a file; None: like kubectl.
+    servers: used instead of the kubeconfig's server.
+    root_ca: the file with the cluster's CA for kube-root-ca.crt (None: that controller does not run).
+    controllers: names, None for all.
+    leader_elect: acquire a Lease first.
+    beside_server: the server is a knarr master on this machine; act only while it leads.
+    on_ready: called once, when every list is complete.
+    own_accounts: use a ServiceAccount for each controller, otherwise the process's own user.
+    settings: grace periods etc., see the controllers.
+    metrics_port: serves /metrics on loopback.
+    metrics_socket: serves them to the API server on this machine.
+    """
 
     kubeconfig: str | os.PathLike[str] | None = None
     servers: tuple[str, ...] = ()
@@ -148,8 +156,8 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
             await act(connection)
         leadership = Leadership(client)
         while True:
-            term = await leadership.won(sources.values())
-            await _until(leadership.lost(term), act(connection.with_headers(**{HEADER: str(term)})))
+            term = await leadership.wait_until_leading(sources.values())
+            await _until(leadership.wait_until_lost(term), act(connection.with_headers(**{HEADER: str(term)})))
 
 
 async def _until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]) -> None:
@@ -208,7 +216,7 @@ async def _act(
 def _follow_all(
     client: HttpClient, sources: dict[Resource, Source], readers: list[Runner], group: asyncio.TaskGroup
 ) -> CatalogSources:
-    """The catalog, passed to every controller that declares it."""
+    """Start the catalog, and pass it to every controller that declares it."""
 
     collectors = [runner for runner in readers if runner.controller.ownership]
 
@@ -218,7 +226,7 @@ def _follow_all(
 
     def on_gone(resource: Resource) -> None:
         for runner in collectors:
-            runner.part(resource)
+            runner.unfollow_ownership(resource)
 
     catalog = CatalogSources(
         client, sources, on_new, on_gone, lambda source: group.create_task(source.informer.run()), readers[0].record

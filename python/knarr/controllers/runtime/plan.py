@@ -22,11 +22,14 @@ Verb = Literal["create", "update", "patch", "delete", "deletecollection", "absen
 class Write:
     """One request.
 
-    group: writes of one group are sent concurrently; after a failure, later groups are skipped (slow start uses groups
-    of 1, 2, 4, ...). uid, revision: preconditions ("" and 0: none). missing_ok: 404 counts as success (deletes).
-    exists_ok: AlreadyExists counts as success (creates). `absent` writes nothing: it asks the server whether the object
-    with this uid is really gone, and fails with a conflict if it is not. It is used for decisions on objects that no
-    view has seen yet. on_success, on_failure: events.
+    group: writes of one group are sent concurrently; after a failure, later groups are skipped (slow start uses
+        groups of 1, 2, 4, ...).
+    uid, revision: preconditions ("" and 0: none).
+    missing_ok: 404 counts as success (deletes).
+    exists_ok: AlreadyExists counts as success (creates). `absent` writes nothing: it asks the server whether the
+        object with this uid is really gone, and fails with a conflict if it is not. It is used for decisions on
+        objects that no view has seen yet.
+    on_success, on_failure: events.
     """
 
     verb: Verb
@@ -49,9 +52,12 @@ class Write:
 
 @dataclass(slots=True)
 class Plan:
-    """requeue_after: seconds until the key is reconciled again even if nothing changes; None: only after a change.
-    failed: called with the error of a failed write, returns what to write then (a status condition). report: what was
-    considered, and what the plan waits for."""
+    """The result of one reconcile.
+
+    requeue_after: seconds until the key is reconciled again even if nothing changes; None: only after a change.
+    failed: called with the error of a failed write, returns what to write then (a status condition).
+    report: what was considered, and what the plan waits for.
+    """
 
     writes: list[Write] = field(default_factory=list)
     events: list[Event] = field(default_factory=list)

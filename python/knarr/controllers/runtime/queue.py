@@ -25,8 +25,12 @@ _RETRY_MAX: Final = 60.0  # seconds
 
 
 class WorkQueue:
-    """namespace_of: whose turn a key takes. busy: while this many keys are being processed, a further worker only gets
-    a key of a namespace that has none among them."""
+    """A queue of keys in which namespaces take turns.
+
+    namespace_of: whose turn a key takes.
+    busy: while this many keys are being processed, a further worker only gets a key of a namespace that has none
+        among them.
+    """
 
     def __init__(
         self,
@@ -51,7 +55,7 @@ class WorkQueue:
         return self._ready_count
 
     def idle(self) -> bool:
-        """There is nothing to do, and nothing is being done; timers do not count."""
+        """Whether no key is queued or being processed; timers do not count."""
         return not self._dirty and not self._active
 
     def add(self, key: str) -> None:
@@ -92,7 +96,7 @@ class WorkQueue:
         return key
 
     def namespace(self, key: str) -> str:
-        """That of a key that is being processed."""
+        """The namespace of a key that is being processed."""
         return self._active[key]
 
     def done(self, key: str) -> None:

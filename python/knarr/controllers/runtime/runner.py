@@ -47,12 +47,12 @@ _STATUS_INTERVAL: Final = 0.1  # seconds between two writes of one key's status;
 _TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old ones are dropped
 # If the last reconcile of a key only had to write its status, the key waits for a moment, and for at least this many
 # times as long as that reconcile took. If many pods start, this causes few reconciles of their owner.
-_REST_TIMES: Final = 15
-_REST_MIN, _REST_MAX = 0.025, 0.25  # seconds
+_DEBOUNCE_FACTOR: Final = 15
+_DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
 _SPARE_WORKERS: Final = 10  # for namespaces whose keys would wait for those of others
 _QUESTIONS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
-_TURN: Final = 0.005  # seconds after which a worker lets the other tasks run
+_TIME_SLICE: Final = 0.005  # seconds after which a worker lets the other tasks run
 _REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
 _REQUEUE_MIN: Final = 1.0  # seconds before the requeue_after of a plan that has failed takes effect
 _PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is no longer a race with another writer
@@ -86,7 +86,7 @@ class Runner:
         self._identities: dict[Resource, Lens[Identity]] = {}
         self._views = views
         self._sources = sources
-        self._read = [sources[watch.resource].view for watch in controller.watches]
+        self._watched_views = [sources[watch.resource].view for watch in controller.watches]
         self._new_client = client
         self._client: HttpClient | None = None
         self._recorder: Recorder | None = None
@@ -94,16 +94,16 @@ class Runner:
         self._expected: dict[str, list[tuple[Source, int, str, float]]] = {}
         self._expected_max = _TIMES_MAX
         self._tasks: set[asyncio.Task[None]] = set()
-        self._joined: list[tuple[Source, int]] = []
+        self._subscriptions: list[tuple[Source, int]] = []
         self._ownership = Ownership()
         self._owning: dict[Resource, int] = {}
         self._waiting: set[str] = set()  # keys with writes that the view has not received yet
-        self._stated: dict[str, float] = {}
-        self._resting: dict[str, float] = {}
+        self._status_written_at: dict[str, float] = {}
+        self._debounced_until: dict[str, float] = {}
 
     def connect(self, source: Source, subscription: int, wakes: Wakes) -> None:
         """Let a subscription of a source fill the queue, until `leave`."""
-        self._joined.append((source, subscription))
+        self._subscriptions.append((source, subscription))
         if isinstance(wakes, Every):
             # Only the metadata is read, so that a row that cannot be decoded fails in its own reconcile.
             lens = next(self._sources[each.resource].meta for each in self.controller.watches if each.row is wakes.row)
@@ -112,32 +112,31 @@ class Runner:
             source.read(subscription, self._add)
 
     def follow_ownership(self, source: Source) -> None:
-        """From now on, objects of this kind of the catalog are owners and dependents, until `part`."""
+        """Track the objects of a resource as owners and dependents."""
         resource = source.resource
         number = self._ownership.join(source.view, resource.group, resource.kind, resource.namespaced)
         self._owning[resource] = number
         self._identities[resource] = source.view.lens(Identity, [])
 
-        def told() -> bool:
+        def enqueue_changes() -> bool:
             if self._owning.get(resource) != number:
                 return True
             self._add(self._ownership.take(number))
             return False
 
-        source.park(told)
+        source.park(enqueue_changes)
 
-    def part(self, resource: Resource) -> None:
-        """A kind is no longer served."""
+    def unfollow_ownership(self, resource: Resource) -> None:
         self._ownership.part(self._owning.pop(resource))
         del self._identities[resource]
 
     def leave(self) -> None:
         """End all subscriptions that fill the queue."""
-        for source, subscription in self._joined:
+        for source, subscription in self._subscriptions:
             source.leave(subscription)
-        self._joined.clear()
+        self._subscriptions.clear()
         for resource in list(self._owning):
-            self.part(resource)
+            self.unfollow_ownership(resource)
 
     def read_catalog(self, catalog: Catalog) -> None:
         self._views.catalog = catalog
@@ -158,9 +157,9 @@ class Runner:
         for key in keys:
             if key in self._waiting:  # it is reconciled when the view has its writes
                 continue
-            rest = self._resting.get(key, 0.0) - now
-            if rest > 0:
-                self.queue.add_after(key, rest)
+            delay = self._debounced_until.get(key, 0.0) - now
+            if delay > 0:
+                self.queue.add_after(key, delay)
             else:
                 self.queue.add(key)
 
@@ -182,7 +181,7 @@ class Runner:
         turn_began = time.monotonic()
         while not worker.cancelling():  # a reconcile may swallow the cancellation
             # A key without writes awaits nothing, and a long queue of them would stop all other controllers.
-            if len(self.queue) and time.monotonic() - turn_began > _TURN:
+            if len(self.queue) and time.monotonic() - turn_began > _TIME_SLICE:
                 await asyncio.sleep(0)
                 turn_began = time.monotonic()
             key = await self.queue.take()
@@ -222,7 +221,7 @@ class Runner:
     async def record(self, event: Event) -> None:
         """Record an Event that belongs to no plan."""
         try:
-            self._client = self._client or await self._connected()
+            self._client = self._client or await self._connect()
         except ApiError as error:
             _log.info("event not recorded", extra={"reason": event.reason, "error": str(error)})
             return
@@ -231,7 +230,7 @@ class Runner:
     def _must_wait(self, key: str) -> bool:
         """Whether the view has not received the writes of this key's last plan. If so, the source wakes the key
         later."""
-        expected = [entry for entry in self._expected.pop(key, ()) if not _seen(*entry)]
+        expected = [entry for entry in self._expected.pop(key, ()) if not _is_observed(*entry)]
         if not expected:
             return False
         self._expected[key] = expected
@@ -239,7 +238,7 @@ class Runner:
         source, revision, uid, deadline = expected[0]
 
         def wake() -> bool:
-            if not _seen(source, revision, uid, deadline):
+            if not _is_observed(source, revision, uid, deadline):
                 return False
             self._waiting.discard(key)
             self.queue.add(key)
@@ -261,10 +260,10 @@ class Runner:
             started += time.perf_counter() - asked
         await self._wait_for_lease()
         if all(write.subresource == "status" for write in plan.writes):
-            rest = min(max((time.perf_counter() - started) * _REST_TIMES, _REST_MIN), _REST_MAX)
+            delay = min(max((time.perf_counter() - started) * _DEBOUNCE_FACTOR, _DEBOUNCE_MIN), _DEBOUNCE_MAX)
             now = asyncio.get_running_loop().time()
-            self._resting = _recent(self._resting, now)
-            self._resting[key] = now + rest
+            self._debounced_until = _drop_old(self._debounced_until, now)
+            self._debounced_until[key] = now + delay
         early = self._drop_early_status(key, plan)
         failure = await self._execute(key, plan) if plan.writes or plan.events else None
         if failure is None:
@@ -296,7 +295,7 @@ class Runner:
         """Returns the controller's decision, or the requests that it needs first."""
         try:
             plan = self._call(key, answers)
-            return plan if isinstance(plan, Plan) else await _awaited(plan)
+            return plan if isinstance(plan, Plan) else await _await_plan(plan)
         except Unanswered as question:
             return question.questions
         except Outdated:
@@ -305,13 +304,13 @@ class Runner:
     def _call(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | Awaitable[Plan]:
         """Call reconcile on views that do not change until it returns."""
         started, cpu_before = time.perf_counter(), time.thread_time()
-        for view in self._read:
+        for view in self._watched_views:
             view.hold()
         try:
             views = self._views.answered(answers) if answers else self._views
             return self.controller.reconcile(views, key, clock.now())
         finally:
-            for view in self._read:
+            for view in self._watched_views:
                 view.release()
             self._metrics.reconciles += 1
             self._metrics.seconds += time.perf_counter() - started
@@ -319,12 +318,12 @@ class Runner:
                 self._shares.charge(self.queue.namespace(key), time.thread_time() - cpu_before)
 
     async def _ask(self, questions: tuple[Question, ...]) -> list[Object | ApiError]:
-        """The responses. An error is a response too."""
+        """Send the requests. Errors are returned, not raised."""
 
         async def ask(question: Question) -> Object | ApiError:
             path, body = question
             try:
-                client = self._client = self._client or await self._connected()
+                client = self._client = self._client or await self._connect()
                 return await client.call("POST" if body else "GET", path, None, json.loads(body) if body else None)
             except ApiError as error:
                 return error
@@ -341,12 +340,12 @@ class Runner:
         if not any(write.subresource == "status" for write in plan.writes):
             return None
         now = asyncio.get_running_loop().time()
-        wait = self._stated.get(key, float("-inf")) + _STATUS_INTERVAL - now
+        wait = self._status_written_at.get(key, float("-inf")) + _STATUS_INTERVAL - now
         others = max((write.group for write in plan.writes if write.subresource != "status"), default=0)
         relied_on = any(write.subresource == "status" and write.group < others for write in plan.writes)
         if wait <= 0 or relied_on:
-            self._stated = _recent(self._stated, now - _STATUS_INTERVAL)
-            self._stated[key] = now
+            self._status_written_at = _drop_old(self._status_written_at, now - _STATUS_INTERVAL)
+            self._status_written_at[key] = now
             return None
         plan.writes = [write for write in plan.writes if write.subresource != "status"]
         return wait
@@ -354,7 +353,7 @@ class Runner:
     async def _execute(self, key: str, plan: Plan) -> ApiError | None:
         """The first failure, or None if everything is written."""
         try:
-            client = self._client = self._client or await self._connected()
+            client = self._client = self._client or await self._connect()
         except ApiError as error:
             return error
         for event in plan.events:
@@ -395,11 +394,11 @@ class Runner:
         """Do not reconcile the key again before the view has reached this revision, or knows that this uid is being
         deleted."""
         entry = (source, revision, uid, time.monotonic() + _EXPECT_MAX)
-        if not _seen(*entry):
+        if not _is_observed(*entry):
             self._expected.setdefault(key, []).append(entry)
         if len(self._expected) > self._expected_max:  # the key of a deleted object never comes again
             pending = self._expected.items()
-            self._expected = {key: each for key, each in pending if not all(_seen(*one) for one in each)}
+            self._expected = {key: each for key, each in pending if not all(_is_observed(*one) for one in each)}
             self._expected_max = max(_TIMES_MAX, 2 * len(self._expected))
 
     def _record(self, event: Event, words: dict[str, str]) -> None:
@@ -410,7 +409,7 @@ class Runner:
             message = message.replace(f"{{{word}}}", value)
         self._recorder.record(Event(event.regarding, event.reason, message, event.type))
 
-    async def _connected(self) -> HttpClient:
+    async def _connect(self) -> HttpClient:
         client = await self._new_client(self.controller.account)
         if self._recorder is None:
             self._recorder = Recorder(client, self.controller.source or self.controller.account)
@@ -418,20 +417,20 @@ class Runner:
         return client
 
 
-async def _awaited(result: object) -> Plan:
-    """In a task of its own, so that its timeouts and task groups cannot cancel the worker."""
+async def _await_plan(result: object) -> Plan:
+    """Run the reconcile in its own task, so that its timeouts and task groups cannot cancel the worker."""
     plan = await asyncio.ensure_future(result) if isinstance(result, Awaitable) else result
     if not isinstance(plan, Plan):
         raise TypeError(f"reconcile must return a Plan, not {type(plan).__name__}")
     return plan
 
 
-def _recent(times: dict[str, float], after: float) -> dict[str, float]:
-    """The same times, without old ones if there are many."""
+def _drop_old(times: dict[str, float], after: float) -> dict[str, float]:
+    """Drop the times up to `after`, once there are many."""
     return times if len(times) < _TIMES_MAX else {key: at for key, at in times.items() if at > after}
 
 
-def _seen(source: Source, revision: int, uid: str, deadline: float) -> bool:
+def _is_observed(source: Source, revision: int, uid: str, deadline: float) -> bool:
     if time.monotonic() > deadline:
         return True
     if uid:

@@ -55,8 +55,11 @@ class NamedByField(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class SelectedBy(Wakes):
-    """The objects of another row class in its namespace whose selector, at `path`, matches its labels. plain: the
-    selector is a map of labels, as in a Service, not a LabelSelector. orphans: only if it has no controller."""
+    """The objects of another row class in its namespace whose selector, at `path`, matches its labels.
+
+    plain: the selector is a map of labels, as in a Service, not a LabelSelector.
+    orphans: only if it has no controller.
+    """
 
     row: type[Any]
     path: str
