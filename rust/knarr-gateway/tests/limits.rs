@@ -39,7 +39,7 @@ fn user(world: &World, name: &str) -> Client {
 }
 
 /// Repeats a request until it gets this code, because the server notices a closed or stalled request a little later.
-async fn until(code: u16, request: impl AsyncFn() -> Response<Incoming>) -> Response<Incoming> {
+pub async fn until(code: u16, request: impl AsyncFn() -> Response<Incoming>) -> Response<Incoming> {
     for _ in 0..3_000 {
         let response = request().await;
         if response.status() == code {

@@ -333,9 +333,8 @@ async fn answers_that_nobody_reads_are_let_go() {
     assert!(codes.ends_with(&[429]), "{codes:?}");
     let (_, metrics) = admin.ask("GET", "/metrics", &[], "").await;
     assert!(metrics.contains("knarr_unread_answer_bytes 12"), "{metrics}");
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    let (code, list) = admin.ask("GET", path, &[], "").await;
-    assert_eq!((code, list.len() > 1_200_000), (200, true));
+    let list = crate::limits::until(200, async || admin.response("GET", path, &[], "").await).await;
+    assert!(crate::support::text(list).await.len() > 1_200_000);
     assert!(
         unread.remove(0).into_body().collect().await.is_err(),
         "it breaks off, and does not end as if it were whole"
