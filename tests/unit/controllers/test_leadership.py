@@ -58,14 +58,14 @@ async def test_a_term_begins_when_the_views_have_caught_up(monkeypatch: pytest.M
     behind = Seen(10)
 
     server.last = lambda: setattr(behind, "at", 30)
-    term = await of(server).won([cast(Source, Seen(99)), cast(Source, behind)])
+    term = await of(server).wait_until_leading([cast(Source, Seen(99)), cast(Source, behind)])
     # Term 7 ended before the views had reached its revision. Every question is asked as if it were the first.
     assert (term, server.asked) == (8, ["0", "0", "0", "0"])
 
 
 async def test_a_term_lasts_until_the_server_says_otherwise() -> None:
     server = Server((7, 0), ConnectionFailed("gone for a moment"), (7, 0), (9, 50))
-    await of(server).lost(7)
+    await of(server).wait_until_lost(7)
     assert server.asked == ["7"] * 4
 
 
