@@ -21,7 +21,7 @@ use crate::gateway::Gateway;
 use crate::query::Query;
 use crate::wire::reply::{JSON, Reply, reply};
 use crate::wire::timeout;
-use crate::{body::ReplyBody, reply as replies};
+use crate::wire::{body::ReplyBody, reply as replies};
 
 pub const PATH: &str = "/knarr/v1/leadership";
 const TERM: &str = "knarr-term";
