@@ -8,7 +8,7 @@
 //! Addresses come from the cluster's own range first, then from the ServiceCIDRs (`service_cidr.rs`). The transaction
 //! that writes the Service checks that the chosen values are still free.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
@@ -21,6 +21,12 @@ use crate::service_cidr;
 
 /// Number of random attempts before the range is searched from its start.
 const DRAWS: usize = 32;
+/// A namespace may hold this many times the addresses, or node ports, that stay free.
+const SHARE_FACTOR: usize = 16;
+/// It may always hold this many, so that one namespace can use all of a tiny range.
+const SHARE_MIN: usize = 16;
+const ADDRESS_PREFIX: &str = "clusterips/";
+const PORT_PREFIX: &str = "nodeports/";
 const TAKEN: &str = "provided port is already allocated";
 
 /// Allocates the addresses and ports of Services.
@@ -43,11 +49,11 @@ fn ports_of_nodes() -> (u16, u16) {
 }
 
 pub fn ip_key(address: Ipv4Addr) -> String {
-    format!("clusterips/{address}")
+    format!("{ADDRESS_PREFIX}{address}")
 }
 
 fn port_key(port: i64) -> String {
-    format!("nodeports/{port}")
+    format!("{PORT_PREFIX}{port}")
 }
 
 fn kind_of(service: &Value) -> &str {
@@ -129,9 +135,9 @@ impl Behavior for Services {
         if needs_health_check(new) {
             work.health_check(new)?;
         }
-        let mut claims = work.claims;
-        claims.release = has.difference(&held(new)).cloned().collect();
-        Ok(claims)
+        work.claims.release = has.difference(&held(new)).cloned().collect();
+        work.check_shares(metadata::text(new, "namespace"))?;
+        Ok(work.claims)
     }
 
     fn release(&self, _: &dyn Cluster, service: &Value) -> Claims {
@@ -151,6 +157,54 @@ struct Work<'a> {
 impl Work<'_> {
     fn is_taken(&self, key: &str) -> bool {
         self.claims.take.contains(key) || self.cluster.holder(key).is_some()
+    }
+
+    /// Errors: the namespace would leave too few addresses or node ports for the others.
+    fn check_shares(&self, namespace: &str) -> Result<(), Refusal> {
+        let full = |what: &str| {
+            Err(Refusal::Failed(format!(
+                "failed to allocate a {what}: range is full for the namespace {namespace}; the rest is left for others"
+            )))
+        };
+        if namespace == "kube-system" {
+            return Ok(());
+        }
+        let (first, last) = self.of.node_ports;
+        if self.growth(PORT_PREFIX) > 0 && self.exceeds_share(namespace, PORT_PREFIX, (first..=last).count()) {
+            return full("nodePort");
+        }
+        if self.growth(ADDRESS_PREFIX) > 0 {
+            let ranges = outermost(self.ranges());
+            let size = ranges.iter().map(|range| offsets(*range).2.saturating_sub(2) as usize).sum();
+            if !self.looks_half_free(ranges[0]) && self.exceeds_share(namespace, ADDRESS_PREFIX, size) {
+                return full("serviceIP");
+            }
+        }
+        Ok(())
+    }
+
+    /// How many more keys with this prefix the Service holds after the write.
+    fn growth(&self, prefix: &str) -> usize {
+        let count = |keys: &BTreeSet<String>| keys.iter().filter(|key| key.starts_with(prefix)).count();
+        count(&self.claims.take).saturating_sub(count(&self.claims.release))
+    }
+
+    fn exceeds_share(&self, namespace: &str, prefix: &str, size: usize) -> bool {
+        let allocated = self.cluster.held(prefix);
+        let growth = self.growth(prefix);
+        let share = (size.saturating_sub(allocated.len() + growth) * SHARE_FACTOR).max(SHARE_MIN);
+        let holders = allocated.iter().filter_map(|value| self.cluster.holder(&format!("{prefix}{value}")));
+        let own = holders.filter(|holder| holder.split('/').next() == Some(namespace));
+        allocated.len() + growth > share && own.count() + growth > share
+    }
+
+    /// Samples a range, because counting all addresses for each new Service would take quadratic time. A range that is
+    /// full enough for a share to matter passes less than once in 10^11 times.
+    fn looks_half_free(&self, range: Network) -> bool {
+        let (base, _, size) = offsets(range);
+        let span = u64::from(size.saturating_sub(2).max(1));
+        let samples = (0..DRAWS).map(|_| Ipv4Addr::from(base + 1 + (self.cluster.random() % span) as u32));
+        samples.filter(|address| !self.is_taken(&ip_key(*address))).nth(DRAWS / 2).is_some()
     }
 
     fn address(&mut self, service: &mut Value) -> Result<(), Refusal> {
@@ -254,20 +308,18 @@ impl Work<'_> {
             return Ok(());
         }
         // Ports with the same number and different protocols share a node port, just like they share an address.
-        for index in 0..listed.len() {
-            if node_port(&listed[index]) != 0 {
-                continue;
-            }
-            let number = listed[index].get("port").cloned();
-            let protocol = listed[index].str_at(&["protocol"]).to_owned();
-            let shares = |other: &&Value| {
-                node_port(other) != 0 && other.get("port") == number.as_ref() && other.str_at(&["protocol"]) != protocol
-            };
-            let port = match listed.iter().find(shares).map(node_port) {
-                Some(port) => port,
-                None => self.free_port()?,
-            };
-            listed[index].set_path(&["nodePort"], port);
+        let number = |port: &Value| port.get("port").and_then(Value::as_i64);
+        let protocol = |port: &Value| port.str_at(&["protocol"]).to_owned();
+        let mut by_number: BTreeMap<Option<i64>, BTreeMap<String, i64>> = BTreeMap::new();
+        for port in listed.iter().filter(|port| node_port(port) != 0) {
+            by_number.entry(number(port)).or_default().entry(protocol(port)).or_insert(node_port(port));
+        }
+        for port in listed.iter_mut().filter(|port| node_port(port) == 0) {
+            let by_protocol = by_number.entry(number(port)).or_default();
+            let shared = by_protocol.iter().find(|(other, _)| **other != protocol(port));
+            let assigned = shared.map_or_else(|| self.free_port(), |(_, shared)| Ok(*shared))?;
+            by_protocol.entry(protocol(port)).or_insert(assigned);
+            port.set_path(&["nodePort"], assigned);
         }
         if !listed.is_empty() {
             service.set_path(&["spec", "ports"], Value::List(listed));
@@ -341,6 +393,14 @@ fn offsets(Network { address, prefix }: Network) -> (u32, u32, u32) {
     // The lower part is reserved for users who choose the address themselves (min(max(16, size / 16), 256)).
     let reserved = (size / 16).clamp(16, 256).min(size / 2);
     (base, reserved, size)
+}
+
+/// Returns the ranges that no other one contains, the largest first.
+fn outermost(mut ranges: Vec<Network>) -> Vec<Network> {
+    ranges.sort_by_key(|range| (offsets(*range).0, range.prefix));
+    ranges.dedup_by(|inner, outer| offsets(*inner).0 - offsets(*outer).0 < offsets(*outer).2);
+    ranges.sort_by_key(|range| range.prefix);
+    ranges
 }
 
 fn in_range(network: Network, address: Ipv4Addr) -> bool {
