@@ -89,6 +89,7 @@ impl Machinery {
             self.hub.end_watches();
         }
         self.hub.tick();
+        self.refill_write_rates();
         self.lists.tick(second);
         let machinery = Arc::clone(self);
         Box::pin(async move {

@@ -5,11 +5,14 @@ use std::sync::Arc;
 
 use knarr_base::Revision;
 use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, live_bytes};
+use knarr_value::stored;
 use parking_lot::Mutex;
 
 /// The keys of Events, in both of their groups.
 pub(crate) const EVENTS: &[u8] = b"core/events/";
 pub(crate) const EVENTS_END: &[u8] = b"core/events0";
+/// The most that a deletion adds to an object: a timestamp, a grace period and a finalizer.
+const DELETION_MARK_BYTES: isize = 128;
 
 /// From `GROUP/PLURAL/NAMESPACE/NAME`. Empty if the object has no namespace, or the record is no object.
 pub(crate) fn namespace_of(key: &[u8]) -> &[u8] {
@@ -20,20 +23,38 @@ pub(crate) fn namespace_of(key: &[u8]) -> &[u8] {
     }
 }
 
-/// Signed, because a deletion may be counted before the walk has added its record.
+pub(crate) fn is_deleting(value: &[u8]) -> bool {
+    stored::decode(value).is_ok_and(|object| object.deleting())
+}
+
+/// The sums are signed, because a deletion may be counted before the walk has added its record.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct NamespaceSum {
+    bytes: isize,
+    mark_bytes: isize,
+}
+
 #[derive(Default)]
 struct Sums {
     total: isize,
-    namespaces: BTreeMap<Vec<u8>, isize>,
+    namespaces: BTreeMap<Vec<u8>, NamespaceSum>,
 }
 
 impl Sums {
-    fn add(&mut self, namespace: &[u8], bytes: isize) {
+    /// Adds a record (`sign` 1) or subtracts it (-1).
+    fn add(&mut self, key: &[u8], record: &Record, sign: isize) {
+        let bytes = sign * live_bytes(key, &record.value).cast_signed();
+        let mark_bytes = if is_deleting(&record.value) { 0 } else { sign * DELETION_MARK_BYTES };
         self.total += bytes;
-        match self.namespaces.get_mut(namespace) {
-            Some(sum) if *sum + bytes != 0 => *sum += bytes,
-            Some(_) => _ = self.namespaces.remove(namespace),
-            None => _ = self.namespaces.insert(namespace.to_vec(), bytes),
+        let namespace = namespace_of(key);
+        let Some(sum) = self.namespaces.get_mut(namespace) else {
+            self.namespaces.insert(namespace.to_vec(), NamespaceSum { bytes, mark_bytes });
+            return;
+        };
+        sum.bytes += bytes;
+        sum.mark_bytes += mark_bytes;
+        if *sum == NamespaceSum::default() {
+            self.namespaces.remove(namespace);
         }
     }
 }
@@ -64,17 +85,13 @@ impl LiveBytes {
                 *state = (state.0.max(applied), Sums::default());
                 state.0
             };
-            let mut sums = Sums::default();
             let walk = store.visit(KeySpace::Cluster, from, to, Some(revision), &mut |key, record| {
                 if counter.counts(key) {
-                    sums.add(namespace_of(key), live_bytes(key, &record.value).cast_signed());
+                    counter.state.lock().1.add(key, record, 1);
                 }
                 true
             });
             if !matches!(walk, Err(StoreError::Compacted { .. })) {
-                for (namespace, bytes) in &sums.namespaces {
-                    counter.state.lock().1.add(namespace, *bytes);
-                }
                 return counter;
             }
         }
@@ -89,7 +106,12 @@ impl LiveBytes {
     }
 
     pub fn in_namespace(&self, namespace: &[u8]) -> usize {
-        self.state.lock().1.namespaces.get(namespace).map_or(0, |bytes| usize::try_from(*bytes).unwrap_or(0))
+        self.state.lock().1.namespaces.get(namespace).map_or(0, |sum| usize::try_from(sum.bytes).unwrap_or(0))
+    }
+
+    /// The bytes that marking all objects of a namespace for deletion may add.
+    pub fn deletion_marks(&self, namespace: &[u8]) -> usize {
+        self.state.lock().1.namespaces.get(namespace).map_or(0, |sum| usize::try_from(sum.mark_bytes).unwrap_or(0))
     }
 }
 
@@ -104,10 +126,8 @@ impl Sink for LiveBytes {
         }
         *counted = revision;
         for change in changes.iter().filter(|change| self.counts(&change.key)) {
-            let size = |record: &Option<Arc<Record>>| {
-                record.as_ref().map_or(0, |record| live_bytes(&change.key, &record.value)).cast_signed()
-            };
-            sums.add(namespace_of(&change.key), size(&change.record) - size(&change.previous));
+            change.record.iter().for_each(|record| sums.add(&change.key, record, 1));
+            change.previous.iter().for_each(|record| sums.add(&change.key, record, -1));
         }
     }
 }

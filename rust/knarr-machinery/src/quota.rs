@@ -1,10 +1,12 @@
 //! The store's quota, and the bytes that count against it. `reserve.rs` decides which writes fit.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use knarr_base::limits::SPACE_BYTES_MAX;
 use knarr_store::Store;
+use parking_lot::Mutex;
 
 use crate::live_bytes::LiveBytes;
 
@@ -34,8 +36,10 @@ pub(crate) struct Quota {
     /// What the writes in progress may add: to objects, and to Events.
     pub pending: [AtomicUsize; 2],
     pub events: Arc<LiveBytes>,
-    /// The other objects. Counting them by namespace begins only when the store is nearly full.
+    /// The other objects. Counting them by namespace begins only when the store is two thirds full.
     pub objects: OnceLock<Arc<LiveBytes>>,
+    /// A leaky bucket of written bytes for each namespace.
+    pub recent_writes: Mutex<BTreeMap<Vec<u8>, usize>>,
 }
 
 /// The bytes that a write in progress may add. They count until this is dropped.
@@ -67,6 +71,7 @@ impl Quota {
             pending: Default::default(),
             events: LiveBytes::of_events(store),
             objects: OnceLock::new(),
+            recent_writes: Mutex::default(),
         }
     }
 

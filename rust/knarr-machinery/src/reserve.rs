@@ -13,7 +13,8 @@
 //! that it proposes.
 //!
 //! Before the store is full, a namespace may take only a multiple of what it leaves free. So one alone gets eight
-//! ninths of the quota, and the largest one is the first whose writes are refused.
+//! ninths of the quota, and the largest one is the first whose writes are refused. The bytes that marking its
+//! objects for deletion would add do not count as free.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,13 +26,13 @@ use knarr_base::{Revision, User};
 use knarr_store::{Bounds, KeySpace, Op, Record, live_bytes};
 use knarr_value::{Value, stored};
 
-use crate::live_bytes::{EVENTS, EVENTS_END, LiveBytes, namespace_of};
+use crate::live_bytes::{EVENTS, EVENTS_END, LiveBytes, is_deleting, namespace_of};
 use crate::machinery::Machinery;
 use crate::quota::{Pending, QuotaUsage, step};
 use crate::status::Status;
 
 /// The most that one write takes from the reserve: enough for a status with its managedFields.
-pub(crate) const RESERVED_WRITE_BYTES_MAX: usize = 32 << 10;
+const RESERVED_WRITE_BYTES_MAX: usize = 32 << 10;
 /// The smallest watch ring: the largest change weighs 4.5 MiB.
 const RING_BYTES_MIN: usize = 8 << 20;
 /// What a host needs to join, to be removed and to rotate keys.
@@ -48,6 +49,10 @@ const OF_CONTROLLERS: &[u8] = b"core/serviceaccounts/kube-system/";
 const LEASES: &[u8] = b"coordination.k8s.io/leases/";
 /// How many times the free space one namespace may take. Updates and Events may go twice as far, a cleanup four times.
 const SHARE_FACTOR: usize = 8;
+/// One namespace needs at least this long to write as many bytes as the history holds.
+const HISTORY_FILL_SECONDS: usize = 10;
+/// A tenant's writes up to this size, such as Leases, are limited only by its request rate.
+pub(crate) const UNMETERED_BYTES_MAX: usize = 2 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Writer {
@@ -103,9 +108,16 @@ impl Put<'_> {
         new.saturating_sub(self.old.map_or(0, |old| live_bytes(self.key, &old.value)))
     }
 
-    /// This happens once in the life of an object, so it needs no bound.
+    /// This happens once in the life of an object, and the namespace's share has left room for it.
     fn begins_deletion(&self) -> bool {
         is_deleting(self.value) && self.old.is_some_and(|old| !is_deleting(&old.value))
+    }
+
+    /// The namespace whose share the put counts against; None for the cluster's own objects and for deletion marks.
+    fn charged_namespace(&self) -> Option<&[u8]> {
+        let namespace = namespace_of(self.key);
+        let is_exempt = matches!(namespace, b"" | b"kube-system" | b"kube-node-lease") || self.begins_deletion();
+        (!is_exempt).then_some(namespace)
     }
 
     fn priority(&self) -> Priority {
@@ -125,10 +137,6 @@ impl Put<'_> {
             Some(_) => Priority::Update,
         }
     }
-}
-
-fn is_deleting(value: &[u8]) -> bool {
-    stored::decode(value).is_ok_and(|object| object.deleting())
 }
 
 /// Whether a workload gets fewer replicas, or is suspended.
@@ -162,6 +170,7 @@ impl Machinery {
 
     /// Admits a put. Errors: 503 if there is no room for it, 429 while history waits for its compaction.
     pub(crate) async fn reserve(&self, put: &Put<'_>) -> Result<Pending<'_>, Status> {
+        self.charge_write_rate(put)?;
         let seen = self.revision();
         match self.try_reserve(put) {
             // Another member may have acknowledged a deletion that this one had not applied yet.
@@ -170,12 +179,52 @@ impl Machinery {
         }
     }
 
+    fn history_bytes_max(&self) -> usize {
+        Bounds::for_quota(self.quota.bytes.load(Ordering::Relaxed)).history_bytes_max
+    }
+
+    /// Keeps one namespace from pushing the others' changes out of the history, from which watches resume. The limit
+    /// applies while a quarter of the history is in use, and allows a burst of another quarter. Errors: 429.
+    fn charge_write_rate(&self, put: &Put<'_>) -> Result<(), Status> {
+        let unmetered_bytes = match put.writer {
+            Writer::Server | Writer::Administrator => usize::MAX,
+            Writer::Component => RESERVED_WRITE_BYTES_MAX,
+            Writer::Tenant => UNMETERED_BYTES_MAX,
+        };
+        let quarter = self.history_bytes_max() / 4;
+        if put.value.len() <= unmetered_bytes || self.store.usage(KeySpace::Cluster).history_bytes < quarter {
+            return Ok(());
+        }
+        let Some(namespace) = put.charged_namespace() else { return Ok(()) };
+        let mut recent_writes = self.quota.recent_writes.lock();
+        let bytes = recent_writes.entry(namespace.to_vec()).or_default();
+        if *bytes > quarter {
+            let name = String::from_utf8_lossy(namespace);
+            let rate = (self.history_bytes_max() / HISTORY_FILL_SECONDS) >> 20;
+            return Err(Status::too_many_requests(
+                format!("the namespace {name} writes more than {rate} MiB a second"),
+                1,
+            ));
+        }
+        *bytes += put.value.len();
+        Ok(())
+    }
+
+    /// Gives each namespace its allowance of written bytes for one second.
+    pub(crate) fn refill_write_rates(&self) {
+        let allowance = self.history_bytes_max() / HISTORY_FILL_SECONDS;
+        self.quota.recent_writes.lock().retain(|_, bytes| {
+            *bytes = bytes.saturating_sub(allowance);
+            *bytes > 0
+        });
+    }
+
     fn try_reserve(&self, put: &Put<'_>) -> Result<Pending<'_>, Status> {
         let sizes = self.store.usage(KeySpace::Cluster);
         let usage = self.quota_usage_of(sizes.live_bytes);
         let (floor, step) = (self.quota.floor(&usage), step(usage.quota));
         // Writers can outrun compaction, and a snapshot holds it up. History may then take what objects leave unused.
-        let history_max = 2 * Bounds::for_quota(usage.quota).history_bytes_max;
+        let history_max = 2 * self.history_bytes_max();
         if sizes.history_bytes > history_max.saturating_add(floor.saturating_sub(usage.used))
             && !put.begins_deletion()
             && (put.value.len() > RESERVED_WRITE_BYTES_MAX
@@ -186,8 +235,8 @@ impl Machinery {
         let (growth, is_event) = (put.growth(), put.key.starts_with(EVENTS));
         let (pending, others) = Pending::add(&self.quota.pending[usize::from(is_event)], growth);
         let (used, max) = if is_event { (usage.events, usage.events_max) } else { (usage.used, usage.quota) };
-        // Below this, no namespace can be beyond its share.
-        if growth > 0 && used < max && used + others + growth > max - max / SHARE_FACTOR {
+        // Below this, no namespace can be beyond its share, even if deletion marks add a third to its objects.
+        if growth > 0 && used < max && used + others + growth > max / 3 * 2 {
             self.check_share(put, used, others + growth, max)?;
         }
         if growth == 0 || used + others < max || put.begins_deletion() {
@@ -210,10 +259,8 @@ impl Machinery {
 
     /// adding: the bytes of this put and of the others in progress. Errors: its namespace would leave too little free.
     fn check_share(&self, put: &Put<'_>, used: usize, adding: usize, max: usize) -> Result<(), Status> {
-        let (namespace, free) = (namespace_of(put.key), max.saturating_sub(used + adding));
-        if matches!(namespace, b"" | b"kube-system" | b"kube-node-lease") || put.begins_deletion() {
-            return Ok(());
-        }
+        let Some(namespace) = put.charged_namespace() else { return Ok(()) };
+        let free = max.saturating_sub(used + adding);
         let name = String::from_utf8_lossy(namespace);
         if put.key.starts_with(EVENTS) {
             if self.quota.events.in_namespace(namespace) <= free.saturating_mul(2 * SHARE_FACTOR) {
@@ -224,13 +271,19 @@ impl Machinery {
                 1,
             ));
         }
+        let objects = self.quota.objects.get_or_init(|| LiveBytes::of_objects(&*self.store));
+        let taken = objects.in_namespace(namespace);
+        let free = free.saturating_sub(objects.deletion_marks(namespace));
+        // The priority takes long to compute, and matters only beyond the smallest share.
+        if taken <= free.saturating_mul(SHARE_FACTOR) {
+            return Ok(());
+        }
         let factor = match (put.writer, put.priority()) {
             (Writer::Server | Writer::Administrator, _) | (Writer::Component, Priority::Cleanup) => return Ok(()),
             (_, Priority::Ordinary) => SHARE_FACTOR,
             (_, Priority::Update) => 2 * SHARE_FACTOR,
             _ => 4 * SHARE_FACTOR,
         };
-        let taken = self.quota.objects.get_or_init(|| LiveBytes::of_objects(&*self.store)).in_namespace(namespace);
         if taken <= free.saturating_mul(factor) {
             return Ok(());
         }

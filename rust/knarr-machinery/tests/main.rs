@@ -15,6 +15,6 @@ mod reads;
 mod removal;
 mod renewals;
 mod subresources;
+mod tenants;
 mod verbs;
 mod versions;
-mod tenants;

@@ -22,7 +22,7 @@ use crate::cache::renewals::{Known, filled};
 use crate::encode::answer;
 use crate::machinery::Machinery;
 use crate::request::{Encoding, Request, Response};
-use crate::reserve::RESERVED_WRITE_BYTES_MAX;
+use crate::reserve::UNMETERED_BYTES_MAX;
 use crate::status::Status;
 use crate::write::admit::admission;
 use crate::write::body;
@@ -66,7 +66,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     let owned = known.owned_at..known.owned_at + now.len();
     let same = (expected.0, revision) == (known.revision.load(Ordering::Relaxed), expected.0);
     // The normal path slows down writers whose large versions outrun compaction.
-    if !same || !canonical(time) || record.value.len() > RESERVED_WRITE_BYTES_MAX {
+    if !same || !canonical(time) || record.value.len() > UNMETERED_BYTES_MAX {
         return Ok(None);
     }
     // An update that changes nothing writes nothing, and owners are sorted by their times.

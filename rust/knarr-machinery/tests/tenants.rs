@@ -1,0 +1,68 @@
+//! Goal: one namespace leaves room for others in the store, its history, and the ranges of Services. Method: a tenant
+//! writes to an in-memory store until it is refused.
+
+use knarr_value::{Value, json, value};
+
+use crate::common::{World, run};
+
+fn world() -> World {
+    let world = World::new();
+    world.ok("POST namespaces", r#"{"metadata":{"name":"other"}}"#);
+    world
+}
+
+/// Returns the number of accepted requests, and the message of the first refusal.
+fn until_refused(world: &World, tries: usize, line: &str, body: impl Fn(usize) -> String) -> (usize, String) {
+    let refusal = |number| {
+        let (code, status) = world.call(line, &body(number));
+        (code >= 400).then(|| (number, format!("{code} {}", status.str_at(&["message"]))))
+    };
+    (0..tries).find_map(refusal).expect("a refusal")
+}
+
+#[test]
+fn marking_all_objects_of_a_namespace_for_deletion_does_not_fill_the_store() {
+    let world = world();
+    world.machinery.set_quota(200_000);
+    let small = |number| format!(r#"{{"metadata":{{"name":"m{number}"}}}}"#);
+    let (_, refusal) = until_refused(&world, 1000, "POST configmaps", small);
+    assert!(refusal.contains("the store is full for the namespace default"), "{refusal}");
+    world.ok("DELETE configmaps?propagationPolicy=Foreground", "");
+    world.ok("POST other:configmaps", &small(0));
+    world.ok("PATCH configmaps/m0", r#"{"metadata":{"labels":{"cleanup":"started"}}}"#);
+}
+
+#[test]
+fn a_namespace_that_floods_the_history_is_slowed_down_alone() {
+    let world = world();
+    world.machinery.set_quota(64 << 20);
+    let large = |number| format!(r#"{{"metadata":{{"name":"m"}},"data":{{"a":"{number}{}"}}}}"#, "x".repeat(500_000));
+    world.ok("POST configmaps", &large(99));
+    let (_, refusal) = until_refused(&world, 30, "PUT configmaps/m", large);
+    assert!(refusal.starts_with("429 the namespace default writes more than"), "{refusal}");
+    world.ok("POST other:configmaps", &large(0));
+    world.ok("POST leases.coordination.k8s.io", r#"{"metadata":{"name":"leader"}}"#);
+    run(world.machinery.tick());
+    world.ok("PUT configmaps/m", &large(0));
+}
+
+#[test]
+fn a_namespace_does_not_get_the_last_addresses_or_node_ports() {
+    for (kind, share) in [("ClusterIP", 254 * 16 / 17), ("NodePort", 100 * 16 / 17)] {
+        let world = world();
+        let kinds = json::from_slice(include_bytes!("../testdata/kinds.json")).expect("kinds");
+        let is_service = |kind: &&Value| kind.str_at(&["kind"]) == "Service";
+        let mut services = kinds.as_list().expect("a list").iter().find(is_service).expect("services").clone();
+        let ranges = value!({ "serviceCidr": "10.96.0.0/24", "nodePorts": [30000, 30099] });
+        services.set_path(&["behavior", "settings"], ranges);
+        world.add(&services);
+        let spec = format!(r#""spec":{{"type":"{kind}","ports":[{{"port":80}}]}}"#);
+        let service = |number| format!(r#"{{"metadata":{{"name":"s{number}"}},{spec}}}"#);
+
+        let (count, refusal) = until_refused(&world, 300, "POST services", service);
+        assert!(refusal.contains("range is full for the namespace default"), "{refusal}");
+        assert_eq!(count, share);
+        world.ok("POST other:services", &service(0));
+        world.ok("PATCH services/s0", r#"{"metadata":{"labels":{"a":"b"}}}"#);
+    }
+}
