@@ -3,6 +3,7 @@
 use knarr_value::{Str, Value};
 
 use crate::HashMap;
+use crate::multiset::{self, Multiset};
 use crate::pod::Pod;
 
 /// (namespace, name)
@@ -13,9 +14,9 @@ pub type Attachment = (Str, Str);
 #[derive(Clone, Debug, Default)]
 pub struct Attachments {
     /// The claims of the pods on each node, with the number of pods.
-    claims: HashMap<Str, Vec<(ClaimName, usize)>>,
+    claims: HashMap<Str, Multiset<ClaimName>>,
     /// The pods with a node that use a claim.
-    users: HashMap<ClaimName, usize>,
+    users: Multiset<ClaimName>,
     /// CSINode: the number of volumes that each driver can attach.
     limits: HashMap<Str, Vec<(Str, i64)>>,
     /// VolumeAttachments by name: (node, volume).
@@ -29,15 +30,11 @@ impl Attachments {
         for used in &pod.claims {
             let claim = (pod.namespace.clone(), used.name.clone());
             let there = self.claims.entry(node.clone()).or_default();
-            add(there, &claim, sign);
+            multiset::add(there, &claim, sign);
             if there.is_empty() {
                 self.claims.remove(node);
             }
-            let users = self.users.entry(claim.clone()).or_default();
-            *users = users.saturating_add_signed(sign as isize);
-            if *users == 0 {
-                self.users.remove(&claim);
-            }
+            multiset::add(&mut self.users, &claim, sign);
         }
     }
 
@@ -98,18 +95,5 @@ impl Attachments {
             let new = new.iter().copied().filter(of_driver).count();
             new == 0 || (there.iter().filter(of_driver).count() + new) as i64 <= *limit
         })
-    }
-}
-
-fn add(claims: &mut Vec<(ClaimName, usize)>, claim: &ClaimName, sign: i64) {
-    match claims.iter().position(|(each, _)| each == claim) {
-        Some(at) => {
-            claims[at].1 = claims[at].1.saturating_add_signed(sign as isize);
-            if claims[at].1 == 0 {
-                claims.swap_remove(at);
-            }
-        }
-        None if sign > 0 => claims.push((claim.clone(), 1)),
-        None => {}
     }
 }

@@ -29,6 +29,7 @@ pub mod configuration;
 mod gang;
 mod images;
 mod interner;
+mod multiset;
 pub mod nodes;
 mod ordinal;
 mod plugin_result;

@@ -14,11 +14,12 @@ use std::collections::BTreeMap;
 
 use fixedbitset::FixedBitSet;
 use knarr_pod::resources::amount;
-use knarr_pod::{HostPort, Resources, Taint, Term, labels_of, taints_of};
+use knarr_pod::{Resources, Taint, Term, labels_of, taints_of};
 use knarr_value::{Str, Value};
 
 use crate::HashMap;
 use crate::images::Images;
+use crate::multiset::{self, Multiset};
 pub use crate::ordinal::Ordinal;
 use crate::pod::Demands;
 use crate::pod::disks::Disk;
@@ -67,11 +68,12 @@ pub struct Nodes {
     pub stamp: Vec<u32>,
     /// The pods that are counted there, with their priorities.
     pub residents: Vec<Vec<(i64, Key)>>,
-    pub ports: Vec<Vec<HostPort>>,
+    /// The host ports in use: number, protocol and address.
+    pub ports: Vec<Multiset<(i64, Str, Str)>>,
     pub scalar: Vec<Vec<(Str, i64)>>,
     pub used_scalar: Vec<BTreeMap<Str, i64>>,
     /// The disks that its pods mount without a claim.
-    pub disks: Vec<Vec<Disk>>,
+    pub disks: Vec<Multiset<Disk>>,
     pub images: Images,
     by_name: HashMap<Str, Ordinal>,
     holes: Vec<Ordinal>,
@@ -178,8 +180,10 @@ impl Nodes {
                 row.remove(name);
             }
         }
-        take(&mut self.ports[i], &demands.ports, sign);
-        take(&mut self.disks[i], &demands.disks, sign);
+        for port in &demands.ports {
+            multiset::add(&mut self.ports[i], &(port.port, port.protocol.clone(), port.address.clone()), sign);
+        }
+        demands.disks.iter().for_each(|disk| multiset::add(&mut self.disks[i], disk, sign));
     }
 
     fn touch(&mut self, i: usize) {
@@ -249,10 +253,10 @@ impl Nodes {
                 }
                 self.stamp.push(0);
                 self.residents.push(Vec::new());
-                self.ports.push(Vec::new());
+                self.ports.push(Multiset::new());
                 self.scalar.push(Vec::new());
                 self.used_scalar.push(BTreeMap::new());
-                self.disks.push(Vec::new());
+                self.disks.push(Multiset::new());
                 at
             }
         };
@@ -260,16 +264,5 @@ impl Nodes {
         self.name[at.index()] = Str::from(name);
         self.by_name.insert(Str::from(name), at);
         at
-    }
-}
-
-/// Adds a pod's ports or disks to those in use (`sign` 1), or removes them.
-fn take<T: Clone + PartialEq>(taken: &mut Vec<T>, by_pod: &[T], sign: i64) {
-    for one in by_pod {
-        if sign > 0 {
-            taken.push(one.clone());
-        } else if let Some(found) = taken.iter().position(|each| each == one) {
-            taken.swap_remove(found);
-        }
     }
 }

@@ -12,6 +12,7 @@ use knarr_pod::{HostPort, Placement, Resources, Term, host_ports, labels_of};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
+use crate::HashSet;
 use crate::plugin_result::Opinion;
 use affinity::Carried;
 use disks::{Disk, disks};
@@ -19,6 +20,9 @@ use gang::Gang;
 use spread::{Among, Constraint};
 
 pub type FamilyId = usize;
+
+/// The most affinity terms, spread constraints and disks of one pod. Each is compared with all others.
+pub const LIST_MAX: usize = 100;
 
 /// The condition of a pod that is about to be deleted, and its reason if the scheduler evicted it.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
@@ -96,6 +100,8 @@ pub struct Pod {
     pub started: i64,
     /// It has scheduling gates: it is not scheduled until they are removed.
     pub gated: bool,
+    /// Names a list with more than [`LIST_MAX`] items. The list is read only in part, and the pod is not scheduled.
+    pub overlong_list: Option<&'static str>,
     pub labels: Arc<Vec<(Str, Str)>>,
     /// The claims of its volumes, each of them once.
     pub claims: Vec<PodClaim>,
@@ -123,6 +129,12 @@ impl Pod {
         let deleting = object.path(&["metadata", "deletionTimestamp"]).is_some();
         let labels = labels_of(object.path(&["metadata", "labels"]));
         let ties = ties(object, spec, &labels);
+        let demands = demands(spec);
+        let lengths = [
+            ("pod affinity terms", ties.terms.len()),
+            ("topology spread constraints", ties.spread.len()),
+            ("disks without a claim", demands.disks.len()),
+        ];
         Pod {
             namespace: text(&["metadata", "namespace"]),
             name: text(&["metadata", "name"]),
@@ -140,7 +152,8 @@ impl Pod {
             gated: !list(spec, "schedulingGates").is_empty(),
             labels: Arc::new(labels),
             claims: claims(object.str_at(&["metadata", "name"]), spec),
-            demands: Arc::new(demands(spec)),
+            demands: Arc::new(demands),
+            overlong_list: lengths.into_iter().find(|(_, length)| *length > LIST_MAX).map(|(list, _)| list),
             ties: Arc::new(ties),
             images: Arc::new(images(spec)),
             gang: Gang::of(object),
@@ -195,13 +208,8 @@ fn claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
             .map(|_| PodClaim { name: Str::from(format!("{pod}-{}", volume.str_at(&["name"]))), ephemeral: true }),
         name => Some(PodClaim { name: Str::from(name), ephemeral: false }),
     };
-    let mut claims: Vec<PodClaim> = Vec::new();
-    for claim in list(spec, "volumes").iter().filter_map(claim) {
-        if claims.iter().all(|each| each.name != claim.name) {
-            claims.push(claim);
-        }
-    }
-    claims
+    let mut names = HashSet::default();
+    list(spec, "volumes").iter().filter_map(claim).filter(|claim| names.insert(claim.name.clone())).collect()
 }
 
 fn demands(spec: &Value) -> Demands {

@@ -8,9 +8,11 @@
 //!      +-------------------- (backing off) <-------------------------+
 //! ```
 //!
-//! Order: higher priority first, then older pods first. The back-off is 1 s, and doubles with each failure up to 10 s.
-//! Source: kube-scheduler 1.34, `backend/queue`.
+//! Pods of higher priority come first. Within a priority, namespaces take turns in rounds, and older pods come first
+//! in a round. The back-off is 1 s, and doubles with each failure up to 10 s. Source, except for the rounds:
+//! kube-scheduler 1.34, `backend/queue`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -23,16 +25,23 @@ const SECOND: u64 = 1_000_000_000;
 const BACKOFF_INITIAL: u64 = SECOND;
 const BACKOFF_MAX: u64 = 10 * SECOND;
 const PARKED_MAX: u64 = 300 * SECOND;
+/// The pods of one namespace in one round.
+const ROUND_PODS: u64 = 16;
 
 /// `namespace/name`, shared by all references to the pod.
 pub type Key = Arc<str>;
 
 /// The position in the active queue: lowest first.
-type Place = (i64, u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Position {
+    priority: Reverse<i64>,
+    round: u64,
+    sequence: u64,
+}
 
 #[derive(Clone, Debug)]
 enum State {
-    Active(Place),
+    Active(Position),
     BackingOff { until: Instant },
     Parked { since: Instant },
 }
@@ -41,7 +50,7 @@ enum State {
 struct Waiting {
     uid: Str,
     priority: i64,
-    came: u64,
+    sequence: u64,
     attempts: u32,
     failed_at: Instant,
     state: State,
@@ -51,10 +60,14 @@ struct Waiting {
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     waiting: HashMap<Key, Waiting>,
-    active: BTreeMap<Place, Key>,
+    active: BTreeMap<Position, Key>,
     backing_off: BTreeSet<(Instant, Key)>,
     parked: BTreeSet<(Instant, Key)>,
-    came: u64,
+    /// The next ticket of each priority and namespace. A ticket divided by [`ROUND_PODS`] is a round.
+    tickets: HashMap<(i64, Str), u64>,
+    /// Namespaces take no turns.
+    pub is_fifo: bool,
+    sequence: u64,
 }
 
 impl Queue {
@@ -81,22 +94,22 @@ impl Queue {
         if let Some(waiting) = self.waiting.get(key) {
             if waiting.uid == *uid {
                 if changed || waiting.priority != priority {
-                    let (attempts, came) = (waiting.attempts, waiting.came);
+                    let (attempts, sequence) = (waiting.attempts, waiting.sequence);
                     self.remove(key);
-                    self.insert_active(key.clone(), uid.clone(), priority, came, attempts);
+                    self.insert_active(key.clone(), uid.clone(), priority, sequence, attempts);
                 }
                 return;
             }
             self.remove(key);
         }
-        self.came += 1;
-        self.insert_active(key.clone(), uid.clone(), priority, self.came, 0);
+        self.sequence += 1;
+        self.insert_active(key.clone(), uid.clone(), priority, self.sequence, 0);
     }
 
     pub fn remove(&mut self, key: &Key) {
         let Some(waiting) = self.waiting.remove(key) else { return };
         match waiting.state {
-            State::Active(place) => drop(self.active.remove(&place)),
+            State::Active(position) => drop(self.active.remove(&position)),
             State::BackingOff { until } => drop(self.backing_off.remove(&(until, key.clone()))),
             State::Parked { since } => drop(self.parked.remove(&(since, key.clone()))),
         }
@@ -106,6 +119,10 @@ impl Queue {
     pub fn next(&mut self, now: Instant) -> Option<Key> {
         self.wake(now);
         let (_, key) = self.active.pop_first()?;
+        // With more namespaces than pods, there is no backlog worth remembering.
+        if self.tickets.len() > self.active.len() {
+            self.tickets.clear();
+        }
         if let Some(waiting) = self.waiting.get_mut(&key) {
             waiting.attempts = waiting.attempts.saturating_add(1);
             waiting.state = State::Parked { since: now };
@@ -118,7 +135,7 @@ impl Queue {
     pub fn hold(&mut self, key: &Key, now: Instant) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         match std::mem::replace(&mut waiting.state, State::Parked { since: now }) {
-            State::Active(place) => drop(self.active.remove(&place)),
+            State::Active(position) => drop(self.active.remove(&position)),
             State::BackingOff { until } => drop(self.backing_off.remove(&(until, key.clone()))),
             State::Parked { since } => drop(self.parked.remove(&(since, key.clone()))),
         }
@@ -136,10 +153,11 @@ impl Queue {
     /// A pod had left the queue, but its binding failed: try again after a back-off.
     pub fn put_back(&mut self, key: &Key, uid: &Str, priority: i64, now: Instant) {
         self.remove(key);
-        self.came += 1;
+        self.sequence += 1;
         let state = State::Parked { since: now };
         self.parked.insert((now, key.clone()));
-        let waiting = Waiting { uid: uid.clone(), priority, came: self.came, attempts: 1, failed_at: now, state };
+        let waiting =
+            Waiting { uid: uid.clone(), priority, sequence: self.sequence, attempts: 1, failed_at: now, state };
         self.waiting.insert(key.clone(), waiting);
         self.release(key);
     }
@@ -179,12 +197,18 @@ impl Queue {
             }
             self.release(&key);
         }
+        let mut due = Vec::new();
         while let Some((until, key)) = self.backing_off.first().cloned() {
             if until > now {
                 break;
             }
             self.backing_off.pop_first();
-            self.activate(&key);
+            due.extend(self.waiting.remove_entry(&key));
+        }
+        due.sort_unstable_by_key(|(_, waiting)| waiting.sequence);
+        for (key, waiting) in due {
+            let position = self.activate(&key, waiting.priority, waiting.sequence);
+            self.waiting.insert(key, Waiting { state: State::Active(position), ..waiting });
         }
     }
 
@@ -199,19 +223,26 @@ impl Queue {
         self.backing_off.insert((until, key.clone()));
     }
 
-    fn activate(&mut self, key: &Key) {
-        if let Some(waiting) = self.waiting.get_mut(key) {
-            let place = (waiting.priority.saturating_neg(), waiting.came);
-            waiting.state = State::Active(place);
-            self.active.insert(place, key.clone());
+    /// Adds a pod to the current round of its priority, or to the first later one in which its namespace has room.
+    fn activate(&mut self, key: &Key, priority: i64, sequence: u64) -> Position {
+        let mut position = Position { priority: Reverse(priority), round: 0, sequence };
+        if !self.is_fifo {
+            let head = self.active.range(Position { sequence: 0, ..position }..).next();
+            let current_round =
+                head.filter(|(head, _)| head.priority == position.priority).map_or(0, |(head, _)| head.round);
+            let namespace = key.split('/').next().unwrap_or_default();
+            let ticket = self.tickets.entry((priority, namespace.into())).or_default();
+            *ticket = (*ticket).max(current_round * ROUND_PODS);
+            position.round = *ticket / ROUND_PODS;
+            *ticket += 1;
         }
+        self.active.insert(position, key.clone());
+        position
     }
 
-    fn insert_active(&mut self, key: Key, uid: Str, priority: i64, came: u64, attempts: u32) {
-        let place = (priority.saturating_neg(), came);
-        self.active.insert(place, key.clone());
-        let state = State::Active(place);
-        self.waiting.insert(key, Waiting { uid, priority, came, attempts, failed_at: Instant(0), state });
+    fn insert_active(&mut self, key: Key, uid: Str, priority: i64, sequence: u64, attempts: u32) {
+        let state = State::Active(self.activate(&key, priority, sequence));
+        self.waiting.insert(key, Waiting { uid, priority, sequence, attempts, failed_at: Instant(0), state });
     }
 }
 

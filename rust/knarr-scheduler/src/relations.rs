@@ -39,7 +39,7 @@ const TALLIES_MIN: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Pods {
     /// The pods that match all of these selectors.
-    Selected(Vec<Who>),
+    Selected(Arc<[Who]>),
     /// Those of a namespace that the selector matches. Pods that are being deleted do not count.
     Living(Str, LabelSelector),
     /// Those with this term in their spec.

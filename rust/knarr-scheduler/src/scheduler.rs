@@ -20,7 +20,7 @@ use crate::class::Classes;
 use crate::gang::Gangs;
 use crate::interner::Shared;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, Pod, Ties};
+use crate::pod::{Demands, LIST_MAX, Pod, Ties};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
 use crate::state::{Request, State};
@@ -102,7 +102,7 @@ pub struct Scheduler {
     /// Each profile with the classes of its pods.
     profiles: Vec<(Arc<Profile>, Classes)>,
     state: State,
-    queue: Queue,
+    pub(crate) queue: Queue,
     pods: HashMap<Key, Entry>,
     demands: Shared<Demands>,
     labels: Shared<Vec<(Str, Str)>>,
@@ -473,6 +473,9 @@ impl Scheduler {
     /// What the filters check for a pod. Errors: why no node is possible now.
     fn request_of(&mut self, pod: &Pod) -> Result<Request, String> {
         let State { profile, nodes, relations, volumes } = &mut self.state;
+        if let Some(list) = pod.overlong_list {
+            return Err(format!("0/{} nodes are available: the pod has more than {LIST_MAX} {list}.", nodes.len()));
+        }
         let mut request = Request {
             profile: self.profiles.iter().position(|(each, _)| Arc::ptr_eq(each, profile)).unwrap_or(0),
             family: pod.family,

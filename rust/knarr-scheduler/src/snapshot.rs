@@ -59,7 +59,8 @@ impl Display for Twice {
 
 impl Snapshot {
     pub fn new(options: Options, seed: u64) -> Self {
-        let scheduler = Scheduler::new(options, Box::new(SeededRng::new(seed)));
+        let mut scheduler = Scheduler::new(options, Box::new(SeededRng::new(seed)));
+        scheduler.queue.is_fifo = true; // the caller chooses the order
         Snapshot { seed, scheduler, waiting: Vec::new(), origin: None, decided: Vec::new() }
     }
 

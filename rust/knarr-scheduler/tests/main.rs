@@ -8,6 +8,6 @@ mod plain;
 mod preemption;
 mod relations;
 mod snapshot;
+mod tenants;
 mod volume_binding;
 mod volumes;
-mod tenants;

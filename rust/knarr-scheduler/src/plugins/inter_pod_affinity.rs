@@ -4,6 +4,8 @@
 //! Anti-affinity works in both directions: a new pod must also respect the terms of those that are there. Preferences
 //! count in both directions, too.
 
+use std::sync::Arc;
+
 use fixedbitset::FixedBitSet;
 
 use super::{Reason, SCORE_MAX};
@@ -15,14 +17,14 @@ use crate::relations::{Definition, Identity, Pods, Preferences, Relations, Rules
 /// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
 pub fn rules(relations: &mut Relations, pod: &Identity, rules: &mut Rules) {
     let of = |role: Role| pod.ties.terms.iter().filter(move |term| term.role == role);
-    let near: Vec<Who> = of(Role::Near).map(|term| term.who.clone()).collect();
+    let near: Arc<[Who]> = of(Role::Near).map(|term| term.who.clone()).collect();
     let namespace = relations.labels_of(&pod.namespace);
     rules.first = near.iter().all(|who| who.selects(&pod.namespace, namespace, &pod.labels));
     for term in of(Role::Near) {
         rules.near.push(relations.tally_of(Definition::by(term.topology.clone(), Pods::Selected(near.clone()))));
     }
     for term in of(Role::Apart) {
-        let pods = Pods::Selected(vec![term.who.clone()]);
+        let pods = Pods::Selected(Arc::new([term.who.clone()]));
         rules.apart.push(relations.tally_of(Definition::by(term.topology.clone(), pods)));
     }
     let excluding = relations.of_others(pod, |role| role == Role::Apart);
@@ -33,7 +35,7 @@ pub fn rules(relations: &mut Relations, pod: &Identity, rules: &mut Rules) {
 pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identity, preferences: &mut Preferences) {
     for term in &pod.ties.terms {
         if let Role::Prefers(weight) = term.role {
-            let pods = Pods::Selected(vec![term.who.clone()]);
+            let pods = Pods::Selected(Arc::new([term.who.clone()]));
             let tally = relations.tally_of(Definition::by(term.topology.clone(), pods));
             preferences.weighted.push((weight, tally));
         }

@@ -2,7 +2,7 @@
 
 use knarr_value::{LabelSelector, Str, Value};
 
-use super::list;
+use super::{LIST_MAX, list};
 
 /// The pods that a term is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -74,9 +74,11 @@ pub fn terms(spec: &Value, namespace: &str) -> Vec<Carried> {
             found.extend(each.get("podAffinityTerm").map(|term| carried(Role::Prefers(sign * weight), term)));
         }
     }
+    found.truncate(LIST_MAX + 1);
     for at in 1..found.len() {
-        let nth = found[..at].iter().filter(|term| Carried { nth: 0, ..(*term).clone() } == found[at]).count();
-        found[at].nth = nth;
+        let Carried { role, topology, who, .. } = &found[at];
+        let is_equal = |term: &&Carried| term.role == *role && term.topology == *topology && term.who == *who;
+        found[at].nth = found[..at].iter().filter(is_equal).count();
     }
     found
 }

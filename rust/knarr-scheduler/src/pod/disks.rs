@@ -1,17 +1,19 @@
 //! Reads the disks that a pod mounts without a claim.
 
+use std::collections::BTreeSet;
+
 use knarr_value::{Str, Value};
 
-use super::list;
+use super::{LIST_MAX, list};
 
 /// A disk that a pod mounts without a claim.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Disk {
     kind: &'static str,
     /// What identifies it; for RBD the pool and the image.
     name: Str,
     /// RBD: the same image is another disk in another cluster.
-    monitors: Vec<Str>,
+    monitors: BTreeSet<Str>,
     read_only: bool,
 }
 
@@ -23,7 +25,7 @@ pub fn disks(spec: &Value) -> Vec<Disk> {
             // Pods never share an EBS volume, not even for reading.
             let read_only =
                 kind != "awsElasticBlockStore" && source.get("readOnly").and_then(Value::as_bool) == Some(true);
-            Some(Disk { kind, name: Str::from(source.str_at(&[name])), monitors: Vec::new(), read_only })
+            Some(Disk { kind, name: Str::from(source.str_at(&[name])), monitors: BTreeSet::new(), read_only })
         };
         let rbd = || {
             let (disk, source) = (one("rbd", "image")?, volume.get("rbd")?);
@@ -36,7 +38,7 @@ pub fn disks(spec: &Value) -> Vec<Disk> {
             .or_else(|| one("iscsi", "iqn"))
             .or_else(rbd)
     };
-    list(spec, "volumes").iter().filter_map(disk).collect()
+    list(spec, "volumes").iter().filter_map(disk).take(LIST_MAX + 1).collect()
 }
 
 impl Disk {
@@ -44,6 +46,6 @@ impl Disk {
         self.kind == other.kind
             && self.name == other.name
             && !(self.read_only && other.read_only)
-            && (self.kind != "rbd" || self.monitors.iter().any(|monitor| other.monitors.contains(monitor)))
+            && (self.kind != "rbd" || !self.monitors.is_disjoint(&other.monitors))
     }
 }

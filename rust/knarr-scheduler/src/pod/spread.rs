@@ -1,9 +1,11 @@
 //! Reads a pod's topology spread constraints.
 
+use std::sync::Arc;
+
 use knarr_pod::Placement;
 use knarr_value::{LabelSelector, Str, Value};
 
-use super::{label, list};
+use super::{LIST_MAX, label, list};
 
 pub const HOSTNAME: &str = "kubernetes.io/hostname";
 const ZONE: &str = "topology.kubernetes.io/zone";
@@ -24,9 +26,9 @@ pub struct Constraint {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Among {
     /// Node selector and required node affinity must match.
-    pub selected: Option<Placement>,
+    pub selected: Option<Arc<Placement>>,
     /// NoSchedule and NoExecute taints must be tolerated.
-    pub tolerated: Option<Placement>,
+    pub tolerated: Option<Arc<Placement>>,
     /// Labels that the node must have.
     pub keys: Vec<Str>,
 }
@@ -47,6 +49,12 @@ pub fn system_defaults() -> Vec<Constraint> {
 /// The constraints in a PodSpec. labels: those of the pod.
 pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
     let all = list(spec, "topologySpreadConstraints");
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let all = &all[..all.len().min(LIST_MAX + 1)];
+    let selected = selected(spec);
+    let tolerated = Arc::new(tolerated(spec));
     let is_soft = |constraint: &Value| constraint.str_at(&["whenUnsatisfiable"]) == "ScheduleAnyway";
     let one = |constraint: &Value| {
         let soft = is_soft(constraint);
@@ -74,8 +82,8 @@ pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
             selector: selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing),
             domains_min: number("minDomains"),
             among: Among {
-                selected: selected(spec).filter(|_| policy("nodeAffinityPolicy", "Honor")),
-                tolerated: policy("nodeTaintsPolicy", "Ignore").then(|| tolerated(spec)),
+                selected: selected.clone().filter(|_| policy("nodeAffinityPolicy", "Honor")),
+                tolerated: policy("nodeTaintsPolicy", "Ignore").then(|| tolerated.clone()),
                 keys,
             },
             soft,
@@ -85,10 +93,10 @@ pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
 }
 
 /// Node selector and required node affinity; None if the pod has neither.
-pub fn selected(spec: &Value) -> Option<Placement> {
+pub fn selected(spec: &Value) -> Option<Arc<Placement>> {
     let Placement { selector, required, .. } = Placement::of(spec);
     let selects = !selector.is_empty() || required.is_some();
-    selects.then(|| Placement { selector, required, ..Placement::default() })
+    selects.then(|| Arc::new(Placement { selector, required, ..Placement::default() }))
 }
 
 fn tolerated(spec: &Value) -> Placement {
