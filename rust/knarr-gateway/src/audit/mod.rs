@@ -19,6 +19,7 @@ mod recording;
 mod trail;
 
 use std::fmt::Write as _;
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -30,12 +31,14 @@ use knarr_value::types::TypeTable;
 
 use crate::audit::ids::RequestIds;
 use crate::authz::access;
+use crate::limits::clients::is_control_plane;
+use crate::limits::shares::share_holder;
 use crate::metrics::head;
 use crate::request_info::RequestInfo;
 use crate::route;
 use event::Origin;
 use policy::Policy;
-use queue::Queue;
+use queue::{Queue, TenantId};
 pub use trail::Trail;
 pub(crate) use trail::Verdict;
 
@@ -84,6 +87,7 @@ pub struct Audit {
     types: Arc<TypeTable>,
     clock: Arc<dyn Clock>,
     ids: RequestIds,
+    hasher: RandomState,
 }
 
 impl Audit {
@@ -94,7 +98,17 @@ impl Audit {
         types: Arc<TypeTable>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { policy, queues, authorizer, types, clock, ids: RequestIds::new() }
+        Self { policy, queues, authorizer, types, clock, ids: RequestIds::new(), hasher: RandomState::new() }
+    }
+
+    /// Components and nodes act for the namespace of their target. A tenant can name any namespace in a forbidden
+    /// request, so its events count for its user.
+    fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
+        let is_system = |user: &User| is_control_plane(user) || user.name.starts_with("system:node:");
+        self.hasher.hash_one(match *target {
+            Target::Resource { namespace, .. } if user.is_some_and(is_system) => ("namespace", namespace),
+            _ => ("user", user.map_or("", |user| share_holder(&user.name))),
+        })
     }
 
     /// Begins the trail of a request for the machinery that comes from within the process. None: it is not audited.

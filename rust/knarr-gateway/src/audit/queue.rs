@@ -1,12 +1,23 @@
 //! The events that wait for one backend, as lines of JSON.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 // Not parking_lot's: a forked child would inherit its table of waiting threads.
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 /// What a backend gets at once, unless one event is larger. Allocators and CPU caches keep blocks of this size.
 const BATCH_BYTES: usize = 120 << 10;
+/// One tenant's events may take this many times the space that stays free.
+const SHARE_FACTOR: usize = 4;
+
+/// Identifies whose share of a queue an event takes.
+pub(crate) type TenantId = u64;
+
+struct Batch {
+    lines: Vec<u8>,
+    /// The tenant and the size of each line.
+    sizes: Vec<(TenantId, usize)>,
+}
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -20,7 +31,8 @@ pub struct Counts {
 #[derive(Default)]
 struct State {
     /// Only the last one still grows.
-    batches: VecDeque<Vec<u8>>,
+    batches: VecDeque<Batch>,
+    tenant_bytes: HashMap<TenantId, usize, foldhash::fast::RandomState>,
     counts: Counts,
     closed: bool,
 }
@@ -42,30 +54,35 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an event of this size leaves half of the room free. The bodies of a few requests must not crowd out the
-    /// records of all others.
-    pub(crate) fn is_roomy_for(&self, bytes: usize) -> bool {
-        self.lock().counts.bytes + bytes <= self.bytes_max / 2
+    /// Whether bodies of this size leave half of the queue free, or their tenant uses little of it. Bodies must not
+    /// crowd out the records of other requests.
+    pub(crate) fn is_roomy_for(&self, tenant: TenantId, bytes: usize) -> bool {
+        let state = self.lock();
+        let own = state.tenant_bytes.get(&tenant).unwrap_or(&0) + bytes;
+        state.counts.bytes + bytes <= self.bytes_max / 2 || own <= (self.bytes_max - state.counts.bytes) / SHARE_FACTOR
     }
 
-    /// Adds one line, or counts it as lost.
-    pub(crate) fn push(&self, line: &[u8]) {
+    /// Adds one line, or counts it as lost if the queue or the tenant's share is full.
+    pub(crate) fn push(&self, tenant: TenantId, line: &[u8]) {
         let mut state = self.lock();
         state.counts.events += 1;
-        if state.closed || state.counts.bytes + line.len() > self.bytes_max {
+        let free = self.bytes_max - state.counts.bytes;
+        let exceeds_share = state.tenant_bytes.get(&tenant).is_some_and(|own| own / SHARE_FACTOR > free);
+        if state.closed || line.len() > free || exceeds_share {
             state.counts.lost += 1;
             return;
         }
         state.counts.bytes += line.len();
-        match state.batches.back_mut() {
-            Some(batch) if batch.len() + line.len() <= BATCH_BYTES => batch.extend_from_slice(line),
-            _ => {
-                let mut batch = Vec::with_capacity(BATCH_BYTES.max(line.len()));
-                batch.extend_from_slice(line);
-                state.batches.push_back(batch);
-                self.changed.notify_one();
-            }
+        *state.tenant_bytes.entry(tenant).or_default() += line.len();
+        if state.batches.back().is_none_or(|batch| batch.lines.len() + line.len() > BATCH_BYTES) {
+            state
+                .batches
+                .push_back(Batch { lines: Vec::with_capacity(BATCH_BYTES.max(line.len())), sizes: Vec::new() });
+            self.changed.notify_one();
         }
+        let batch = state.batches.back_mut().expect("there is a batch with room");
+        batch.lines.extend_from_slice(line);
+        batch.sizes.push((tenant, line.len()));
     }
 
     /// Waits for an event, and then at most `linger` for the batch to fill. None: the queue is closed and empty.
@@ -75,8 +92,15 @@ impl Queue {
         let state = self.changed.wait_timeout_while(state, linger, |state| state.batches.len() == 1 && !state.closed);
         let (mut state, _) = state.unwrap_or_else(PoisonError::into_inner);
         let batch = state.batches.pop_front()?;
-        state.counts.bytes -= batch.len();
-        Some(batch)
+        state.counts.bytes -= batch.lines.len();
+        for (tenant, bytes) in batch.sizes {
+            let left = state.tenant_bytes.entry(tenant).or_default();
+            *left -= bytes;
+            if *left == 0 {
+                state.tenant_bytes.remove(&tenant);
+            }
+        }
+        Some(batch.lines)
     }
 
     /// Counts events that the backend has taken, and could not deliver.
@@ -103,21 +127,31 @@ mod tests {
     fn a_full_queue_keeps_its_events_and_counts_the_lost_ones() {
         let queue = Queue::new("log".into(), 8);
         for line in [b"one\n", b"two\n", b"six\n"] {
-            queue.push(line);
+            queue.push(0, line);
         }
         assert_eq!(queue.counts(), Counts { events: 3, lost: 1, bytes: 8 });
         assert_eq!(queue.take(Duration::ZERO).as_deref(), Some(&b"one\ntwo\n"[..]));
-        queue.push(b"ten\n");
+        queue.push(0, b"ten\n");
         queue.close();
         assert_eq!(queue.take(Duration::from_secs(3600)).as_deref(), Some(&b"ten\n"[..]));
         assert_eq!(queue.take(Duration::from_secs(3600)), None);
     }
 
     #[test]
+    fn a_flood_loses_only_its_own_events_and_bodies() {
+        let queue = Queue::new("log".into(), 1000);
+        (0..200).for_each(|_| queue.push(0, &[b'a'; 10]));
+        assert!(!queue.is_roomy_for(0, 10) && queue.is_roomy_for(1, 10));
+        queue.push(1, b"other");
+        assert!(queue.take(Duration::ZERO).is_some_and(|lines| lines.ends_with(b"other")));
+        assert!(queue.lock().tenant_bytes.is_empty());
+    }
+
+    #[test]
     fn a_full_batch_does_not_linger() {
         let queue = Queue::new("log".into(), usize::MAX);
-        queue.push(&vec![b'a'; BATCH_BYTES]);
-        queue.push(b"b");
+        queue.push(0, &vec![b'a'; BATCH_BYTES]);
+        queue.push(0, b"b");
         assert_eq!(queue.take(Duration::from_secs(3600)).map(|batch| batch.len()), Some(BATCH_BYTES));
     }
 }

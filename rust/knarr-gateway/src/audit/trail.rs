@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 
 use super::event::{self, ObjectRef, Origin};
 use super::policy::{Level, Stage, Treatment};
+use super::queue::TenantId;
 use super::{Audit, bodies};
 
 const DECISION: &str = "authorization.k8s.io/decision";
@@ -57,6 +58,7 @@ struct Findings {
 
 pub struct Trail {
     audit: Arc<Audit>,
+    tenant: TenantId,
     treatment: Treatment,
     received: WallTime,
     /// The text that all its events begin with, and where the stage and the impersonated user go.
@@ -100,6 +102,7 @@ impl Trail {
         };
         let trail = Arc::new(Self {
             audit: audit.clone(),
+            tenant: audit.tenant_of(user, &attributes.target),
             treatment,
             received,
             head,
@@ -226,12 +229,12 @@ impl Trail {
         let mut line = LINE.take();
         let mut written = None;
         for queue in &self.audit.queues {
-            let with_bodies = body_bytes == 0 || queue.is_roomy_for(body_bytes);
+            let with_bodies = body_bytes == 0 || queue.is_roomy_for(self.tenant, body_bytes);
             if written.replace(with_bodies) != Some(with_bodies) {
                 line.clear();
                 self.write(stage, now, findings, with_bodies, &mut line);
             }
-            queue.push(&line);
+            queue.push(self.tenant, &line);
         }
         if line.capacity() <= LINE_BYTES_KEPT {
             LINE.set(line);

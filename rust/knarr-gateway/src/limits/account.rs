@@ -44,6 +44,8 @@ impl Counts {
 pub struct Account {
     /// The sums of its clients.
     pub open: Counts,
+    /// When its clients' requests so far would have ended at the user's rate.
+    pub due: AtomicU64,
     requests: Arc<Pool>,
     queued: AtomicUsize,
     body_bytes: Arc<Pool>,
@@ -68,6 +70,7 @@ impl Account {
     pub fn new(limits: &FlowLimits) -> Self {
         Self {
             open: Counts::default(),
+            due: AtomicU64::new(0),
             requests: Pool::new(limits.requests),
             queued: AtomicUsize::new(0),
             body_bytes: Pool::new(limits.body_bytes),

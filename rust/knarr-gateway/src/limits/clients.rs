@@ -142,15 +142,21 @@ impl Clients {
         Some(client)
     }
 
-    /// Counts a request. Errors: 429 beyond the client's rate.
+    /// Counts a request. Errors: 429 beyond the rate of the client or its user.
     pub fn request(&self, client: &Client, user: &User) -> Result<(), Status> {
-        let FlowLimits { rate, burst, .. } = self.limits;
-        let (now, step) = (self.now(), 1_000_000_000 / u64::from(rate.max(1)));
-        let next = |due: u64| Some(due.max(now) + step).filter(|due| due - now <= step * u64::from(burst));
-        match client.due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next) {
-            Ok(_) => Ok(()),
-            Err(_) => self.exceeded(user, format_args!("{rate} requests per second for one client")),
+        let now = self.now();
+        for (due, clients, holder) in
+            [(&client.due, 1, "client"), (&client.account.due, CLIENTS_PER_USER as u64, "user")]
+        {
+            let rate = clients * u64::from(self.limits.rate.max(1));
+            let burst = clients * u64::from(self.limits.burst);
+            let step = 1_000_000_000 / rate;
+            let next = |due: u64| Some(due.max(now) + step).filter(|due| due - now <= step * burst);
+            if due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
+                return self.exceeded(user, format_args!("{rate} requests per second for one {holder}"));
+            }
         }
+        Ok(())
     }
 
     /// Counts connections and streams. A stream to a node or pod is both, because the server opens a connection for it.
