@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING
 
 from knarr import _core
 from knarr.apiserver.audit.backend import Backend
 from knarr.apiserver.audit.log_file import LogFile
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
+from knarr.apiserver.registry import Registry
 
 
 @dataclass(frozen=True, slots=True)
@@ -22,14 +19,15 @@ class AuditOptions:
     webhook: str = field(default="", repr=False)
 
 
-def start(server: ApiServer, options: AuditOptions) -> list[Backend]:
+def start(registry: Registry, options: AuditOptions) -> list[Backend]:
     """Audit the server's requests from now on."""
     backends = [] if options.log is None else [Backend("log", options.log)]
     if options.webhook:
         from knarr.apiserver.audit.webhook import Webhook  # loads the HTTP client
 
         backends.append(Backend("webhook", Webhook(options.webhook)))
-    _core.start_audit(server.gateway, server.machinery, options.policy.encode(), [each.queue for each in backends])
+    queues = [each.queue for each in backends]
+    _core.start_audit(registry.gateway, registry.machinery, options.policy.encode(), queues)
     for backend in backends:
         backend.start()
     return backends
