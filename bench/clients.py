@@ -26,16 +26,16 @@ AT_ONCE = 64
 NAME = "bench"
 
 
-async def many(get: Callable[[], Awaitable[Any]], count: int) -> float:
+async def run_gets(get: Callable[[], Awaitable[Any]], count: int) -> float:
     """Seconds for `count` gets, after a first round that opens the connections."""
 
-    async def some(number: int) -> None:
+    async def get_repeatedly(number: int) -> None:
         for _ in range(number):
             await get()
 
-    await asyncio.gather(*(some(1) for _ in range(AT_ONCE)))
+    await asyncio.gather(*(get_repeatedly(1) for _ in range(AT_ONCE)))
     began = time.perf_counter()
-    await asyncio.gather(*(some(count // AT_ONCE) for _ in range(AT_ONCE)))
+    await asyncio.gather(*(get_repeatedly(count // AT_ONCE) for _ in range(AT_ONCE)))
     return time.perf_counter() - began
 
 
@@ -43,7 +43,7 @@ async def knarr(kubeconfig: str, count: int) -> float:
     from knarr import Client
 
     async with Client(kubeconfig) as client:
-        return await many(lambda: client.get("pod", NAME, "default"), count)
+        return await run_gets(lambda: client.get("pod", NAME, "default"), count)
 
 
 async def kr8s(kubeconfig: str, count: int) -> float:
@@ -51,7 +51,7 @@ async def kr8s(kubeconfig: str, count: int) -> float:
     from kr8s.asyncio.objects import Pod  # type: ignore[import-not-found]
 
     made = await api(kubeconfig=kubeconfig)
-    return await many(lambda: Pod.get(NAME, namespace="default", api=made), count)
+    return await run_gets(lambda: Pod.get(NAME, namespace="default", api=made), count)
 
 
 async def lightkube(kubeconfig: str, count: int) -> float:
@@ -59,7 +59,7 @@ async def lightkube(kubeconfig: str, count: int) -> float:
     from lightkube.resources.core_v1 import Pod  # type: ignore[import-not-found]
 
     client = AsyncClient(KubeConfig.from_file(kubeconfig))
-    return await many(lambda: client.get(Pod, NAME, namespace="default"), count)
+    return await run_gets(lambda: client.get(Pod, NAME, namespace="default"), count)
 
 
 async def kubernetes(kubeconfig: str, count: int) -> float:
@@ -73,7 +73,7 @@ async def kubernetes(kubeconfig: str, count: int) -> float:
     settings.connection_pool_maxsize = AT_ONCE
     api = client.CoreV1Api(client.ApiClient(settings))
     loop, threads = asyncio.get_running_loop(), ThreadPoolExecutor(AT_ONCE)
-    return await many(lambda: loop.run_in_executor(threads, api.read_namespaced_pod, NAME, "default"), count)
+    return await run_gets(lambda: loop.run_in_executor(threads, api.read_namespaced_pod, NAME, "default"), count)
 
 
 CLIENTS: dict[str, Callable[[str, int], Coroutine[Any, Any, float]]] = {

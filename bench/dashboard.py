@@ -39,14 +39,14 @@ def measure(directory: Path) -> list[Figure]:
     pods = nodes * PODS_PER_NODE
     with (
         Knarr(directory / "cluster").running() as side,
-        populated(side.kubeconfig, nodes - 1, pods),  # the cluster has one node of its own
+        populated_cluster(side.kubeconfig, nodes - 1, pods),  # the cluster has one node of its own
         chromium() as browser,
         dashboard(side.kubeconfig) as (url, process),
     ):
         page = browser.new_page(viewport={"width": 1440, "height": 900})
         page.set_default_timeout(WAIT_MILLISECONDS_MAX)
         with peak_memory() as peak:
-            times = list(tour(page, url, nodes, pods))
+            times = list(visit_pages(page, url, nodes, pods))
         memory = [
             ("memory of the tab", "MB", peak[0] / MB),
             ("memory of `knarr dashboard`", "MB", rss(process.pid) / MB),
@@ -54,7 +54,7 @@ def measure(directory: Path) -> list[Figure]:
     return column(KNARR, [("nodes", "", nodes), ("pods", "", pods), *times, *memory])
 
 
-def tour(page: Page, url: str, nodes: int, pods: int) -> Iterator[Row]:
+def visit_pages(page: Page, url: str, nodes: int, pods: int) -> Iterator[Row]:
     def until(label: str, selector: str) -> Row:
         while not page.locator(selector).count():  # Playwright's own waiting looks only twice a second
             if time.monotonic() - began > WAIT_MILLISECONDS_MAX / 1000:
@@ -110,7 +110,7 @@ def peak_memory() -> Iterator[list[int]]:
 
 
 @contextmanager
-def populated(kubeconfig: Path, nodes: int, pods: int) -> Iterator[None]:
+def populated_cluster(kubeconfig: Path, nodes: int, pods: int) -> Iterator[None]:
     """Hollow nodes that renew their Leases until the block ends, with running pods."""
     http = HttpClient(load_kubeconfig(kubeconfig))
     hollow = HollowNodes(http)

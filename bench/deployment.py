@@ -40,7 +40,7 @@ def measure(directory: Path) -> list[Figure]:
         with side.running():
             figures.append(Figure(f"0 to {MANY:,} pods, until all are bound", "s", {side.name: bound_seconds(side)}))
     with Knarr(directory / "few").running() as knarr:
-        scaled, restarted = scaled_and_restarted(knarr)
+        scaled, restarted = scale_and_restart(knarr)
     rows = [(f"0 to {PODS} pods on a hollow node, until all are Ready", "s", scaled.seconds)]
     rows += [(f"CPU of the {role}", "ms/pod", scaled.cpu_ms[role]) for role in ("controllers", "agent", "server")]
     rows.append(("rollout restart: CPU of the controllers", "ms/pod", restarted.cpu_ms["controllers"]))
@@ -55,23 +55,23 @@ def deployment(replicas: int) -> dict[str, object]:
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "bench"}, "spec": spec}
 
 
-def scaled_and_restarted(side: Knarr, pods: int = PODS) -> tuple[Work, Work]:
+def scale_and_restart(side: Knarr, pods: int = PODS) -> tuple[Work, Work]:
     """Both measurements, after a first round that fills caches. Raises WaitTimeout if pods do not become Ready."""
     with Client.sync(side.kubeconfig) as client:
         client.apply(deployment(0))
-        measured(side, client, lambda: client.scale("deploy/bench", 10), 10)
+        measure_step(side, client, lambda: client.scale("deploy/bench", 10), 10)
         client.scale("deploy/bench", 0)
         client.wait("deploy/bench", lambda item: not item.status.get("replicas"), timeout=READY_SECONDS_MAX)
         time.sleep(REST_SECONDS)
-        scaled = measured(side, client, lambda: client.scale("deploy/bench", pods), pods)
+        scaled = measure_step(side, client, lambda: client.scale("deploy/bench", pods), pods)
         stamp = {"metadata": {"annotations": {"kubectl.kubernetes.io/restartedAt": "now"}}}
         restart = {"spec": {"template": stamp}}
-        restarted = measured(side, client, lambda: client.patch("deploy/bench", restart), pods)
+        restarted = measure_step(side, client, lambda: client.patch("deploy/bench", restart), pods)
         client.delete("deploy/bench")
     return scaled, restarted
 
 
-def measured(side: Knarr, client: SyncClient, begin: object, pods: int) -> Work:
+def measure_step(side: Knarr, client: SyncClient, begin: object, pods: int) -> Work:
     assert callable(begin)
     roles = side.roles()
     before = {role: processes.cpu_precise(pid) for role, pid in roles.items()}

@@ -33,14 +33,14 @@ with Cluster() as cluster:
 def measure(directory: Path) -> list[Figure]:
     with Peer(directory / "peer", controllers=False).running() as peer:
         peer_size = settled_bytes(peer.serving())
-    seconds, size = started()
+    seconds, size = measure_start()
     return [
         Figure("start", "s", {KUBERNETES: peer.ready_s, KNARR: seconds}),
         Figure("memory", "MB", {KUBERNETES: peer_size / MB, KNARR: size / MB}),
     ]
 
 
-def started() -> tuple[float, float]:
+def measure_start() -> tuple[float, float]:
     """(seconds, bytes), medians of processes of their own."""
     found = []
     for _ in range(ROUNDS):

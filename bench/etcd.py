@@ -36,7 +36,7 @@ SIDES: dict[str, Callable[[Path, Etcd], Side]] = {
 }
 
 
-def stored(side: Side) -> int:
+def count_stored(side: Side) -> int:
     """How many pods the server has."""
     page = json.loads(side.get(f"/api/v1/namespaces/{objects.NAMESPACE}/pods?limit=1") or b"{}")
     return len(page.get("items", [])) + int(page.get("metadata", {}).get("remainingItemCount", 0))
@@ -62,10 +62,10 @@ def measure(directory: Path) -> list[Figure]:
     for number, (name, make) in enumerate(SIDES.items()):
         with etcd(directory / f"etcd-{number}") as store, make(directory / str(number), store).running() as side:
             figures += rates(side, name)
-            run(side, Workload("fill the store", "create", max(0, pods - stored(side)) or 1, 64, prefix="more"))
+            run(side, Workload("fill the store", "create", max(0, pods - count_stored(side)) or 1, 64, prefix="more"))
             seconds = restart_seconds(side)
-            if stored(side) < pods:
-                raise Unavailable(f"{name} has only {stored(side)} pods after its restart")
+            if count_stored(side) < pods:
+                raise Unavailable(f"{name} has only {count_stored(side)} pods after its restart")
             figures.append(Figure(f"server killed with {pods:,} pods stored, until /readyz", "s", {name: seconds}))
     return [relative(figure) for figure in merged(figures) if all(figure.values.values())]
 

@@ -135,7 +135,7 @@ def rates(lone: Host, group: Group) -> dict[str, float]:
     return best
 
 
-def pauses(group: Group) -> list[float]:
+def measure_pauses(group: Group) -> list[float]:
     """For each of some kills of the leader's server: the seconds until a client has written through another master."""
     found = []
     for turn in range(KILLS):
@@ -161,7 +161,7 @@ def measure(directory: Path) -> list[Figure]:
     try:
         lone.begin("up", "--detach")
         with three(directory) as group:
-            creates, waited = rates(lone, group), pauses(group)
+            creates, waited = rates(lone, group), measure_pauses(group)
             rows = [
                 ("create a pod at the leader", "% of one master's rate", creates["leader"] / creates["lone"] * 100),
                 ("create a pod at a follower", "% of one master's rate", creates["follower"] / creates["lone"] * 100),

@@ -31,7 +31,7 @@ def main() -> int:
         Peer(Path(folder) / "peer").running() as peer,
     ):
         codes = [run(peer, name, flags) for name, flags in SMALL.items()]
-        with started_again(peer):
+        with restart_when_killed(peer):
             codes.append(run(peer, "failover", FAILOVER))
     return max(codes)
 
@@ -48,7 +48,7 @@ def run(peer: Peer, name: str, flags: str) -> int:
 
 
 @contextmanager
-def started_again(peer: Peer) -> Iterator[None]:
+def restart_when_killed(peer: Peer) -> Iterator[None]:
     """Restart the peer's API server when it ends, like a kubelet does with a static pod."""
     over = threading.Event()
 

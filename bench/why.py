@@ -39,7 +39,7 @@ def deployment(number: int) -> dict[str, Any]:
     return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": labels["app"]}, "spec": spec}
 
 
-def timed(*command: str | Path) -> tuple[bytes, list[float]]:
+def time_command(*command: str | Path) -> tuple[bytes, list[float]]:
     """The output; and seconds, CPU seconds and peak MiB."""
     began = time.monotonic()
     done = subprocess.run([sys.executable, "-c", USAGE, *command], capture_output=True, check=True)
@@ -60,8 +60,8 @@ def measure(_directory: Path) -> list[Figure]:
                 raise Unavailable("the pods did not become ready")
             time.sleep(LOOK_SECONDS)
         flags = ("-A", f"--kubeconfig={cluster.kubeconfig}")
-        output, ours = timed(Path(sys.executable).with_name("knarr"), "why", "-o", "json", *flags)
-        _, theirs = timed(program("kubectl"), "get", "pods", *flags)
+        output, ours = time_command(Path(sys.executable).with_name("knarr"), "why", "-o", "json", *flags)
+        _, theirs = time_command(program("kubectl"), "get", "pods", *flags)
     [finding] = json.loads(output)["findings"]
     assert finding["affectedCounts"]["Pod"] == broken, finding
     rows = ((f"{pods:,} pods", "s"), ("CPU time of the command", "s"), ("its peak memory", "MiB"))

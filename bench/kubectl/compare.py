@@ -108,7 +108,7 @@ class Shell:
             timeout=LINE_SECONDS_MAX,
             check=False,
         )
-        out, err = (normalized(text.replace(str(self.directory), "HOME")) for text in (done.stdout, done.stderr))
+        out, err = (normalize(text.replace(str(self.directory), "HOME")) for text in (done.stdout, done.stderr))
         return Result(out, err, done.returncode, _cpu_seconds_of_children() - before)
 
     def prepare(self, line: str, kubeconfig: Path | None = None) -> str:
@@ -123,7 +123,7 @@ def _cpu_seconds_of_children() -> float:
     return usage.ru_utime + usage.ru_stime
 
 
-def normalized(text: str) -> str:
+def normalize(text: str) -> str:
     for pattern, replacement in VARYING:
         text = pattern.sub(replacement, text)
     return text
@@ -181,7 +181,7 @@ def _read_with_both(line: str, real: Shell, own: Shell) -> tuple[Result, Result]
     return expected, actual
 
 
-def _stored(shell: Shell, kubeconfig: Path) -> dict[str, str]:
+def _stored_objects(shell: Shell, kubeconfig: Path) -> dict[str, str]:
     """The objects that no controller owns, as text."""
 
     def compared(fields: dict[str, Any]) -> dict[str, Any]:
@@ -213,7 +213,7 @@ def _play(name: str, directory: Path, clusters: Sequence[Side], tally: Tally) ->
         else:
             tally.add_line(line, real.run(line), own.run(line))
     if name not in (CONTAINERS, "config"):
-        tally.add_objects(_stored(real, real.kubeconfig), _stored(real, own.kubeconfig))
+        tally.add_objects(_stored_objects(real, real.kubeconfig), _stored_objects(real, own.kubeconfig))
 
 
 def measure(directory: Path, names: Sequence[str] = ()) -> list[Figure]:

@@ -56,8 +56,8 @@ def measure_here(directory: Path) -> list[Figure]:
         searches["one pod's last hour"] = LogQuery(namespace=corpus.NAMESPACE, pod="web-0", since=hour), pod
         with _serving(store, directory / "knarr") as knarr:
             for label, (query, logsql) in searches.items():
-                theirs, their_ms = _timed(partial(peer.request, "/select/logsql/query", query=logsql))
-                found, our_ms = _timed(partial(knarr.get, f"{SEARCH_PATH}?{urlencode(query.params())}"))
+                theirs, their_ms = _time_request(partial(peer.request, "/select/logsql/query", query=logsql))
+                found, our_ms = _time_request(partial(knarr.get, f"{SEARCH_PATH}?{urlencode(query.params())}"))
                 counts = theirs.count(b"\n"), found.count(b'{"time":')
                 if counts[0] != counts[1] or not counts[0]:
                     raise Unavailable(f"{label}: {VICTORIALOGS} finds {counts[0]} lines, knarr {counts[1]}")
@@ -93,7 +93,7 @@ def _grep(pattern: str) -> str:
     return f"_msg:~{json.dumps(pattern)} | sort by (_time)"
 
 
-def _timed(request: Callable[[], bytes | None]) -> tuple[bytes, float]:
+def _time_request(request: Callable[[], bytes | None]) -> tuple[bytes, float]:
     """The response, and the median in milliseconds."""
     taken, response = [], None
     for _ in range(ROUNDS):

@@ -23,7 +23,7 @@ namespaces = 10
 rate = 10_000  # as fast as the servers respond
 
 
-def note(step: str) -> None:
+def record_step(step: str) -> None:
     file = Path(os.environ["SCALE_NOTES"], step)
     file.with_suffix(".new").write_text(str(time.monotonic()))
     file.with_suffix(".new").rename(file)
@@ -32,8 +32,8 @@ def note(step: str) -> None:
 async def steps(load: Load) -> None:
     await load.step("create", object=POD, count=pods)
     await load.step("wait", of="pod", timeout=TIMEOUT)
-    note("quiet")
+    record_step("quiet")
     await load.step("pause", duration=QUIET_SECONDS)
-    note("churn")
+    record_step("churn")
     churned = POD | {"metadata": {"name": "churned"}}
     await load.step("churn", object=churned, rate=CHURN_PER_SECOND, duration=float(os.environ["SCALE_SECONDS"]))

@@ -81,14 +81,14 @@ async def create_originals(side: Knarr) -> None:
         nodes.stop()
 
 
-def copied(original: Record, node: int, pod: int) -> Record:
-    def renamed(text: bytes) -> bytes:
+def copy_object(original: Record, node: int, pod: int) -> Record:
+    def rename(text: bytes) -> bytes:
         text = text.replace(f"{PREFIX}{FIRST_NODE}".encode(), f"{PREFIX}{FIRST_NODE + node}".encode())
         return text.replace(f"pod-{FIRST_POD}".encode(), f"pod-{FIRST_POD + pod}".encode())
 
     (key, value), uid = original, uuid.uuid4()
-    rest = renamed(value[UID.stop :]).replace(str(uuid.UUID(bytes=value[UID])).encode(), str(uid).encode())
-    return renamed(key), value[: UID.start] + uid.bytes + rest
+    rest = rename(value[UID.stop :]).replace(str(uuid.UUID(bytes=value[UID])).encode(), str(uid).encode())
+    return rename(key), value[: UID.start] + uid.bytes + rest
 
 
 def copy_originals(directory: Path) -> int:
@@ -106,7 +106,7 @@ def copy_originals(directory: Path) -> int:
         for originals, count in ((of_node, NODES), (of_pod, PODS)):
             for start in range(1, count, BATCH):
                 numbers = range(start, min(start + BATCH, count))
-                records.change([copied(each, n % NODES, n) for n in numbers for each in originals], [])
+                records.change([copy_object(each, n % NODES, n) for n in numbers for each in originals], [])
         return int(store.stats()["cluster"]["live_bytes"])
     finally:
         store.close()

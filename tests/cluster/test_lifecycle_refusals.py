@@ -41,7 +41,7 @@ def up(data_dir: Path, *flags: str, **environment: str) -> Done:
 @pytest.mark.parametrize(
     ("flags", "part"),
     [
-        (("--node-ip", "192.0.2.77"), "192.0.2.77 is not an address of this host"),
+        (("--node-ip", "203.0.113.77"), "203.0.113.77 is not an address of this host"),
         (("--node-ip", "nowhere"), "--node-ip 'nowhere' is not an IP address"),
         (("--node-ip", "0.0.0.0"), "--node-ip 0.0.0.0 is not the address of a host"),
         (("--node-ip", "224.0.0.1"), "--node-ip 224.0.0.1 is not the address of a host"),
@@ -295,7 +295,7 @@ def test_a_damaged_authority_is_refused(stopped: Cluster, name: str, how: str) -
 def test_a_refused_setting_is_not_remembered(stopped: Cluster) -> None:
     before = (stopped.data_dir / "config.json").read_bytes()
     refused(up(stopped.data_dir, "--kubeconfig", "/proc/no/such"))
-    refused(up(stopped.data_dir, "--node-ip", "192.0.2.77"))
+    refused(up(stopped.data_dir, "--node-ip", "203.0.113.77"))
     assert (stopped.data_dir / "config.json").read_bytes() == before
 
 

@@ -74,7 +74,7 @@ class Outcome:
         return sum(count for code, count in self.codes.items() if not 200 <= code < 400)
 
 
-def integer(value: int, prefix_bits: int) -> bytes:
+def encode_integer(value: int, prefix_bits: int) -> bytes:
     """A whole number in HPACK's encoding (RFC 7541, 5.1). The upper bits of the first byte are empty."""
     limit = (1 << prefix_bits) - 1
     if value < limit:
@@ -90,12 +90,12 @@ def integer(value: int, prefix_bits: int) -> bytes:
 
 def text(value: str) -> bytes:
     data = value.encode()
-    return integer(len(data), 7) + data
+    return encode_integer(len(data), 7) + data
 
 
-def literal(index: int, value: str) -> bytes:
+def encode_header(index: int, value: str) -> bytes:
     """A header whose name has an index in the static table, and which the peer must not store (RFC 7541, 6.2.2)."""
-    return integer(index, 4) + text(value)
+    return encode_integer(index, 4) + text(value)
 
 
 def status_of(block: bytes) -> int:
@@ -168,10 +168,15 @@ class Connection:
 
     def start(self, request: Request, on_data: Callable[[bytes], None] | None = None) -> Stream:
         """Send a request. Later calls receive its response."""
-        block = METHODS.get(request.method) or literal(2, request.method)
-        block += b"\x87" + literal(4, request.path) + literal(1, self.authority) + literal(19, request.accept)
+        block = METHODS.get(request.method) or encode_header(2, request.method)
+        block += (
+            b"\x87"
+            + encode_header(4, request.path)
+            + encode_header(1, self.authority)
+            + encode_header(19, request.accept)
+        )
         if request.body:
-            block += literal(31, request.content_type) + literal(28, str(len(request.body)))
+            block += encode_header(31, request.content_type) + encode_header(28, str(len(request.body)))
         stream = Stream(request, time.perf_counter(), on_data=on_data, send_window=self.stream_window)
         number, self.next_id = self.next_id, self.next_id + 2
         self.streams[number] = stream

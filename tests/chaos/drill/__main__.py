@@ -27,7 +27,7 @@ from tests.chaos.drill.options import HOSTS, Options
 from tests.support.polling import eventually
 
 HERE = Path(__file__).parent
-ROOT = HERE.parents[1]
+ROOT = HERE.parents[2]
 CGROUPS = Path("/sys/fs/cgroup")
 # No packet leaves these namespaces, and no process outlives them. The shell is the first process, and reaps orphans.
 ISOLATED = (
