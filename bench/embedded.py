@@ -9,14 +9,14 @@ import sys
 from pathlib import Path
 
 from bench.harness.results import KNARR, KUBERNETES, Figure
-from bench.peer import Peer
-from bench.processes import MB, median, settled_bytes
+from tests.support.peer import Peer
+from tests.support.processes import MB, median, settled_bytes
 
 ROUNDS = 5
 PROGRAM = """
 import json, os, time
 from knarr import Cluster
-from bench.processes import resident_bytes
+from tests.support.processes import resident_bytes
 spec = {"containers": [{"name": "c", "image": "i"}]}
 pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}, "spec": spec}
 before = resident_bytes([os.getpid()])
@@ -33,14 +33,14 @@ with Cluster() as cluster:
 def measure(directory: Path) -> list[Figure]:
     with Peer(directory / "peer", controllers=False).running() as peer:
         peer_size = settled_bytes(peer.serving())
-    seconds, size = started()
+    seconds, size = measure_start()
     return [
         Figure("start", "s", {KUBERNETES: peer.ready_s, KNARR: seconds}),
         Figure("memory", "MB", {KUBERNETES: peer_size / MB, KNARR: size / MB}),
     ]
 
 
-def started() -> tuple[float, float]:
+def measure_start() -> tuple[float, float]:
     """(seconds, bytes), medians of processes of their own."""
     found = []
     for _ in range(ROUNDS):

@@ -17,10 +17,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bench.harness import objects
-from bench.harness.http2 import Connection
 from bench.harness.results import KNARR, Figure, column
-from bench.processes import median
+from tests.support import objects
+from tests.support.http2 import Connection
+from tests.support.processes import median
 
 COMMAND = str(Path(sys.executable).with_name("knarr"))
 NET, PORT = "127.80.0", 7443
@@ -135,7 +135,7 @@ def rates(lone: Host, group: Group) -> dict[str, float]:
     return best
 
 
-def pauses(group: Group) -> list[float]:
+def measure_pauses(group: Group) -> list[float]:
     """For each of some kills of the leader's server: the seconds until a client has written through another master."""
     found = []
     for turn in range(KILLS):
@@ -161,7 +161,7 @@ def measure(directory: Path) -> list[Figure]:
     try:
         lone.begin("up", "--detach")
         with three(directory) as group:
-            creates, waited = rates(lone, group), pauses(group)
+            creates, waited = rates(lone, group), measure_pauses(group)
             rows = [
                 ("create a pod at the leader", "% of one master's rate", creates["leader"] / creates["lone"] * 100),
                 ("create a pod at a follower", "% of one master's rate", creates["follower"] / creates["lone"] * 100),

@@ -1,4 +1,4 @@
-"""The same API requests to Kubernetes and to knarr: their rate and the server's CPU time. The client is bench/kload."""
+"""The same API requests to Kubernetes and to knarr: their rate and the server's CPU time. The client is kload."""
 
 from __future__ import annotations
 
@@ -10,12 +10,11 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-from bench import processes
-from bench.harness import objects
 from bench.harness.results import Figure, Unavailable, column
-from bench.harness.sides import Knarr, Side
-from bench.peer import Peer
-from bench.programs import ROOT, go
+from tests.support import objects, processes
+from tests.support.peer import Peer
+from tests.support.programs import ROOT, go
+from tests.support.sides import Knarr, Side
 
 STARTS = 3
 WORKLOAD_SECONDS_MAX = 1800
@@ -60,7 +59,7 @@ class Rate:
 def kload() -> Path:
     built = ROOT / ".cache" / "programs" / "kload"
     command: list[str | Path] = [go(), "build", "-buildvcs=false", "-ldflags=-s -w", "-o", built]
-    subprocess.run(command, cwd=ROOT / "bench" / "kload", env=os.environ | {"CGO_ENABLED": "0"}, check=True)
+    subprocess.run(command, cwd=ROOT / "bench/harness/kload", env=os.environ | {"CGO_ENABLED": "0"}, check=True)
     return built
 
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from bench.harness import report, results
 from bench.harness.results import Unavailable
-from bench.processes import exit_on_sigterm
+from tests.support.processes import exit_on_sigterm
 
 PARTS = {
     "rates": "bench.rates:measure",
@@ -24,18 +24,18 @@ PARTS = {
     "memory": "bench.memory:measure",
     "cost": "bench.cost:measure",
     "audit": "bench.audit:measure",
-    "etcd": "bench.etcds:measure",
+    "etcd": "bench.etcd:measure",
     "masters": "bench.masters:measure",
     "embedded": "bench.embedded:measure",
-    "deployment": "bench.deployments:measure",
+    "deployment": "bench.deployment:measure",
     "clients": "bench.clients:measure",
     "operators": "bench.operators.measure:measure",
     "kubectl": "bench.kubectl.compare:measure",
     "dashboard": "bench.dashboard:measure",
     "job": "bench.job:measure",
     "why": "bench.why:measure",
-    "scheduler": "bench.scheduler:measure_decisions",
-    "rules": "bench.scheduler:measure_rules",
+    "scheduler": "bench.scheduler:measure",
+    "rules": "bench.rules:measure",
     "scaling": "bench.limits.scaling:measure",
     "node-scaling": "bench.limits.scaling:measure_node",
     "isolation": "bench.limits.isolation:measure",
@@ -47,7 +47,7 @@ PARTS = {
     "crowd-large": "bench.crowd:measure_large",
     "restart": "bench.scale.restart:measure",
     "images": "bench.images:measure",
-    "install": "bench.install:measure",
+    "install": "bench.install.measure:measure",
 }
 """The name of a section to the function that measures it: (empty directory) -> list of figures."""
 HEADLINE = ("rates", "node")

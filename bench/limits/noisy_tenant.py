@@ -6,18 +6,20 @@ import itertools
 import os
 import resource
 import socket
+import ssl
 import struct
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from functools import cached_property
 from multiprocessing.synchronize import Event
 from typing import Any
 from urllib.parse import quote
 
 from knarr.kits.system import netns
 
-from bench.limits.api import Object, Request, Session, User, encode, post
+from bench.limits.api import Object, Request, Session, User, encode, post, tls_context
 
 NAMESPACE = "noisy"
 CORE = f"/api/v1/namespaces/{NAMESPACE}"
@@ -72,21 +74,33 @@ def take_api_port(session: Session) -> None:
     session.require(_patch(path, {"spec": {"ports": [{"port": session.user.port}]}}))
 
 
+def _lower_priority() -> None:
+    """With autogroups, the kernel divides the CPU among sessions first, and a nice value counts only within one."""
+    os.nice(19)
+    os.setsid()
+    with suppress(FileNotFoundError), open("/proc/self/autogroup", "w") as group:
+        group.write("19")
+
+
 class Load:
     """What the tenant keeps doing. pod_network: the file of its pod's network namespace."""
 
     def __init__(self, user: User, pod_network: str, dns_address: str, stop: Event) -> None:
         self._user, self._pod_network, self._dns_address, self._stop = user, pod_network, dns_address, stop
 
+    @cached_property
+    def _tls(self) -> ssl.SSLContext:
+        return tls_context(self._user)
+
     def run(self, started: Event) -> None:
         """In a process of its own, with a low priority, because a real client has its own processors."""
-        os.nice(19)
         resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
         cases = (self._change, self._search, self._read_metrics, self._hold_connections, self._resolve)
         with ExitStack() as watches, ThreadPoolExecutor(len(cases)) as threads:
             for number in range(2000):
                 segments = 30_000 if number % 10 == 0 else 6
                 self._begin(watches, f"{CORE}/configmaps?watch=1&changedFields={'a.' * segments}f{number}")
+            _lower_priority()
             started.set()
             list(threads.map(self._repeat, cases))
 
@@ -98,7 +112,7 @@ class Load:
 
     def _begin(self, stack: ExitStack, path: str) -> None:
         """Send a request, and never read its response."""
-        session = stack.enter_context(closing(Session(self._user)))
+        session = stack.enter_context(closing(Session(self._user, self._tls)))
         with suppress(OSError):  # the server may turn it away
             session.connection.request("GET", path, headers={"Authorization": f"Bearer {self._user.token}"})
 
@@ -109,7 +123,7 @@ class Load:
             self._stop.wait(3)
 
     def _change(self, number: int) -> None:
-        with closing(Session(self._user)) as session:
+        with closing(Session(self._user, self._tls)) as session:
             for name in ("pods/labels", "configmaps/watched", "services/wide-9", "services/wide-999"):
                 session.send(_patch(f"{CORE}/{name}", {"metadata": {"labels": {"n": str(number)}}}))
 

@@ -14,7 +14,7 @@ from knarr import Cluster
 from knarr.agent.pods.hooks import HookError, run_hook
 from knarr.agent.pods.probes import ContainerProbes, Target, run_probe
 from knarr.agent.runtime import ExecResult
-from knarr.agent.volumes import VolumeError, make
+from knarr.agent.volumes import VolumeError, create_volume
 from knarr.client.resources import (
     ENDPOINT_SLICES,
     PERSISTENT_VOLUME_CLAIMS,
@@ -24,7 +24,7 @@ from knarr.client.resources import (
 )
 from knarr.controllers import endpointslice
 from knarr.errors import Conflict, Invalid
-from knarr.network.services import service_of
+from knarr.network.services import parse_service
 
 from tests.unit.agent import test_isolation as isolation
 from tests.unit.controllers import test_service_lb as balancers
@@ -41,7 +41,7 @@ UNSUPPORTED_VOLUMES = """
 @pytest.mark.parametrize("source", UNSUPPORTED_VOLUMES)
 def test_a_node_rejects_volume_types_that_it_cannot_mount(source: str) -> None:
     with pytest.raises(VolumeError, match=f"no volume plugin matched: {source}"):
-        make({"name": "v", source: {}}, Mock())
+        create_volume({"name": "v", source: {}}, Mock())
 
 
 def test_a_seccomp_profile_and_all_parts_of_a_label_reach_the_runtime() -> None:
@@ -114,7 +114,7 @@ def test_the_proxy_reads_policies_timeouts_and_modes() -> None:
     }
     ingress = [{"ip": "192.0.2.1", "ipMode": "VIP"}, {"ip": "192.0.2.2", "ipMode": "Proxy"}]
     status = {"loadBalancer": {"ingress": ingress}}
-    read = service_of({"metadata": {"namespace": "d", "name": "web"}, "spec": spec, "status": status})
+    read = parse_service({"metadata": {"namespace": "d", "name": "web"}, "spec": spec, "status": status})
     assert (read.internal_local, read.health_port, read.affinity_seconds) == (True, 30001, 60)
     assert read.external_addresses == ("192.0.2.1",)
 

@@ -5,7 +5,7 @@ scheduler.
 
 Start reading at `pods/step.py`, which decides what to do (a pure function of pod, observed state and time), and
 `pods/status.py`, which computes the reported status (pure). `pods/worker.py` carries out the decisions for one pod,
-and `agent.py` starts everything. Each directory is one part, which its `__init__.py` describes.
+`parts.py` builds everything, and `agent.py` starts it. Each directory is described in its `__init__.py`.
 
 This module imports nothing heavy, because the supervisor imports it for `remove_node`.
 """
@@ -20,7 +20,7 @@ from .config import SHUTDOWN_SIGNAL, AgentConfig, instance_id
 from .errors import AgentError
 
 if TYPE_CHECKING:
-    from .agent import CompanionTask
+    from .companion import CompanionTask
 
 __all__ = [
     "SHUTDOWN_SIGNAL",
@@ -51,17 +51,22 @@ def run(
 
     import uvloop
 
-    from .main import connection_of, serve
+    from knarr.client import load_kubeconfig
 
-    connection = connection_of(config)
+    from .main import serve
+
+    connection = load_kubeconfig(config.kubeconfig)
     # Volumes are read by users of all kinds; private files get an explicit mode.
     os.umask(0o022)
     uvloop.run(serve(config, connection, on_ready, companions))
 
 
 def preflight(cri: str | None, docker: str | None = None) -> tuple[str, str] | None:
-    """(message, hint) if this machine lacks something for real containers, else None. cri: an endpoint, or None for
-    knarr's own containerd. docker: the endpoint of a Docker Engine to use instead; "" for the usual one."""
+    """Return a message and a hint if this machine cannot run real containers, else None.
+
+    cri: an endpoint, or None for knarr's own containerd.
+    docker: the endpoint of a Docker Engine to use instead, or "" for the default one.
+    """
     from .host import requirements
     from .host.paths import cni_bin_dir
 
@@ -107,13 +112,13 @@ def remove_node(
 def end_lost_node(data_dir: str, node: str) -> None:
     """Remove the node with this id, whose data was deleted, from the network namespace that it used. Blocks. Raises
     OSError."""
-    from .node import orphan_cleanup
+    from .node import lost_node
 
-    orphan_cleanup.end(node_config(data_dir, "", ""), node)
+    lost_node.remove_lost_node(node_config(data_dir, "", ""), node)
 
 
 def remove_leftovers() -> None:
-    """Remove what the pods of a deleted node shared in this network namespace."""
+    """Remove the bridge and the rules that a deleted node left in this network namespace."""
     from .node import leftovers
 
     leftovers.remove(node_config("", "", ""))

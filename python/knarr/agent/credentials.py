@@ -1,4 +1,4 @@
-"""What the agent does when the cluster replaces its keys or removes a host."""
+"""Replaces the node's credentials when the cluster rotates its keys or removes a host."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from .server.dispatch import NodeApi
 from .volumes.projected import TOKEN_SECONDS
 
 POLL_SECONDS = 0.1
-WRITE_SECONDS_MAX = 30.0  # then the pods that still have an old token are reported
+WRITE_SECONDS_MAX = 30.0
 PODS_SHOWN_MAX = 5
 
 
@@ -32,13 +32,15 @@ class Credentials:
     async def tokens_written(self, key_id: str) -> None:
         """Return when all running pods have tokens of this key in their volumes. Raises AgentError after a while."""
         end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
-        while behind := [worker.pod["metadata"] for worker in self._workers.values() if self._lags(worker, key_id)]:
+        while behind := [
+            worker.pod["metadata"] for worker in self._workers.values() if self._has_stale_token(worker, key_id)
+        ]:
             if asyncio.get_running_loop().time() > end:
                 names = ", ".join(f"{each['namespace']}/{each['name']}" for each in behind[:PODS_SHOWN_MAX])
                 raise AgentError(f"could not renew the tokens of the pods {names}", "see their events")
             await asyncio.sleep(POLL_SECONDS)
 
-    def _lags(self, worker: PodWorker, key_id: str) -> bool:
+    def _has_stale_token(self, worker: PodWorker, key_id: str) -> bool:
         return worker.is_running() and any(
             not worker.has_refreshed(volume) or self._tokens.has_other_key(worker.uid, audience, seconds, key_id)
             for volume, audience, seconds in _projected_tokens(worker.pod)
@@ -46,7 +48,7 @@ class Credentials:
 
 
 def _projected_tokens(pod: Mapping[str, Any]) -> Iterator[tuple[str, str, int]]:
-    """The volume, audience and lifetime of each."""
+    """Yield the volume name, audience and lifetime of each token."""
     for volume in pod["spec"].get("volumes") or ():
         for source in (volume.get("projected") or {}).get("sources") or ():
             if token := source.get("serviceAccountToken"):

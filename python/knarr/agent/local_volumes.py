@@ -40,12 +40,11 @@ class VolumeUnavailable(OSError):
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """directory: the volume's parent; "" for the default, which moves with the data directory. disk: the id there.
-    claim (NAMESPACE/NAME), size, policy: as of the last mount. Unknown values are ""."""
+    """A volume as of its last mount. Unknown values are ""."""
 
-    directory: str = ""
-    disk: str = ""
-    claim: str = ""
+    directory: str = ""  # the volume's parent, or "" for the default, which moves with the data directory
+    disk: str = ""  # the disk id in that directory
+    claim: str = ""  # NAMESPACE/NAME
     size: str = ""
     policy: str = ""
 
@@ -61,14 +60,19 @@ class Record:
 
 
 class LocalVolumes:
-    """directory: where new volumes go; None: the default. `changed()` is called from any thread when `names` has
-    changed."""
+    """New volumes are created in `directory`. `on_change` is called from any thread when `names` changes."""
 
-    def __init__(self, data_dir: Path, directory: Path | None = None, default_name: str = DEFAULT_DIRECTORY) -> None:
+    def __init__(
+        self,
+        data_dir: Path,
+        directory: Path | None = None,
+        default_name: str = DEFAULT_DIRECTORY,
+        on_change: Callable[[], object] = lambda: None,
+    ) -> None:
         self.default = data_dir.resolve() / default_name
         self.records = data_dir.resolve() / RECORDS_DIRECTORY
         self.directory = self.default if directory is None or directory == data_dir / default_name else directory
-        self.changed: Callable[[], object] = lambda: None
+        self._on_change = on_change
         self._lock = threading.Lock()
 
     def names(self) -> list[str]:
@@ -93,7 +97,7 @@ class LocalVolumes:
     def copies(self, name: str) -> list[Path]:
         """The directories with this volume's name. There are several if somebody has copied it."""
         found: list[Path] = []
-        for path in self._places(name):
+        for path in self._candidate_paths(name):
             if path.is_dir() and not any(map(path.samefile, found)):
                 found.append(path)
         return found
@@ -122,7 +126,7 @@ class LocalVolumes:
             if path is None and not is_recorded and provisioned.is_dir():
                 path = provisioned  # the host has joined again with other directories
             if path is None and (is_recorded or was_created):
-                raise self._missing(name, provisioned)
+                raise self._missing_error(name, provisioned)
             if path is None:
                 path = self._create(name)
                 self._save(path, details)
@@ -130,7 +134,7 @@ class LocalVolumes:
             try:
                 self._save(path, details)
             except OSError as error:  # a full disk must not keep a pod from the data that it has
-                log.warning("could not record a volume: name=%s error=%s", name, error)
+                log.warning("could not record a volume", extra={"volume": name, "error": error})
             return path
 
     def remove(self, name: str) -> None:
@@ -138,7 +142,7 @@ class LocalVolumes:
         with self._lock:
             path, record = self._only_copy(name), self.record(name)
             if path is not None and record is not None:
-                with suppress(OSError):  # for the next attempt, if this one is interrupted
+                with suppress(OSError):  # The next attempt needs the record if this one is interrupted.
                     self._save(path, record)
         if path is not None:
             tree.remove(path)
@@ -152,12 +156,12 @@ class LocalVolumes:
 
     def forget(self, name: str) -> None:
         self._record_file(name).unlink(missing_ok=True)
-        self.changed()
+        self._on_change()
 
     def _record_file(self, name: str) -> Path:
         return self.records / f"{name}.json"
 
-    def _places(self, name: str) -> list[Path]:
+    def _candidate_paths(self, name: str) -> list[Path]:
         return [self.expected(name), self.directory / name, self.default / name]
 
     def _only_copy(self, name: str) -> Path | None:
@@ -167,7 +171,7 @@ class LocalVolumes:
             raise VolumeUnavailable(name, cause, "rename the copy that is not to be used")
         return copies[0] if copies else None
 
-    def _missing(self, name: str, provisioned: Path) -> VolumeUnavailable:
+    def _missing_error(self, name: str, provisioned: Path) -> VolumeUnavailable:
         path = self.expected(name)
         origin = "" if path == provisioned else f" (it was provisioned as {provisioned})"
         return VolumeUnavailable(
@@ -178,10 +182,12 @@ class LocalVolumes:
         )
 
     def _is_gone(self, name: str, record: Record | None) -> bool:
-        """Whether a volume that was not found is known not to be on an absent disk."""
+        """Whether a missing volume is really deleted, and not on an unmounted disk."""
         if record is None:
             return not self._is_disk_absent()
-        return bool(record.disk) and any(_read(path.with_name(DISK_ID)) == record.disk for path in self._places(name))
+        return bool(record.disk) and any(
+            _read(path.with_name(DISK_ID)) == record.disk for path in self._candidate_paths(name)
+        )
 
     def _is_disk_absent(self) -> bool:
         """Whether VOLUMES-DIR does not exist, or has lost its id."""
@@ -206,7 +212,7 @@ class LocalVolumes:
             make_directory(self.default)
         else:
             self._mark_directory()
-        # Writable, whatever user the pod runs as, also after a power cut.
+        # Every user may write to it. The fsync keeps that mode across a power cut.
         with tree.directory(self.directory.resolve(), [name], 0o777) as created:
             os.fsync(created)
         sync_directory(self.directory)
@@ -218,7 +224,7 @@ class LocalVolumes:
         if record != self.record(path.name):
             make_directory(self.records, 0o700)
             write_atomic(self._record_file(path.name), json.dumps(asdict(record)).encode(), 0o600)
-            self.changed()
+            self._on_change()
 
 
 def _disk_id(directory: Path) -> str:

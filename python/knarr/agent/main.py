@@ -6,7 +6,7 @@ import asyncio
 import signal
 from collections.abc import Callable, Sequence
 
-from knarr.client import Connection, load_kubeconfig
+from knarr.client import Connection
 from knarr.kits.system.memory import release_memory
 
 from .agent import Agent, CompanionTask
@@ -22,7 +22,7 @@ async def serve(
     on_ready: Callable[[], None] | None,
     companions: Sequence[CompanionTask],
 ) -> None:
-    """Until SIGTERM, SIGINT or the end of a shutdown. Raises AgentError when the node cannot be brought up."""
+    """Run until SIGTERM, SIGINT or the end of a shutdown. Raises AgentError if the node cannot start."""
     stop, host_down = asyncio.Event(), asyncio.Event()
     loop = asyncio.get_running_loop()
     loop.set_default_executor(threads(16, "agent"))
@@ -33,16 +33,16 @@ async def serve(
         starting = asyncio.create_task(_start(agent, on_ready, companions))
         stopping, down = asyncio.create_task(stop.wait()), asyncio.create_task(host_down.wait())
         releasing = asyncio.create_task(_release_memory_regularly())
-        displaced = asyncio.create_task(agent.node.displaced.wait())
+        displaced = asyncio.create_task(agent.parts.node.displaced.wait())
         await asyncio.wait((starting, stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)
         if starting.done():
             starting.result()
         await asyncio.wait((stopping, down, displaced), return_when=asyncio.FIRST_COMPLETED)
         for task in (starting, down, releasing, displaced):
             task.cancel()
-        if agent.node.displacement is not None:
+        if agent.parts.node.displacement is not None:
             stopping.cancel()
-            raise agent.node.displacement
+            raise agent.parts.node.displacement
         if not stop.is_set():
             shutdown = asyncio.create_task(agent.shut_down())
             await asyncio.wait((stopping, shutdown), return_when=asyncio.FIRST_COMPLETED)
@@ -54,7 +54,7 @@ async def serve(
 
 async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
     await agent.serve(companions)
-    await agent.node.ready.wait()
+    await agent.parts.node.ready.wait()
     if on_ready is not None:
         on_ready()
 
@@ -64,7 +64,3 @@ async def _release_memory_regularly() -> None:
     while True:
         await asyncio.sleep(RELEASE_SECONDS)
         release_memory()
-
-
-def connection_of(config: AgentConfig) -> Connection:
-    return load_kubeconfig(config.kubeconfig)

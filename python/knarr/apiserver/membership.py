@@ -1,20 +1,17 @@
-"""Whether a change of the masters is safe. Each is asked directly, because only the leader hears from all of them, and
-it notices a failure only after seconds."""
+"""Checks that a membership change is safe. Each master is probed directly, because only the leader gets heartbeats from
+all of them, and it takes seconds to notice a failure."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from knarr import _core
+from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.errors import Conflict
 from knarr.kits.objects import Object
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
-
-ASK_SECONDS_MAX = 3.0
+PROBE_SECONDS_MAX = 3.0
 
 
 def api_addresses(members: Iterable[Object]) -> list[str]:
@@ -23,12 +20,12 @@ def api_addresses(members: Iterable[Object]) -> list[str]:
     return [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
 
 
-def working(server: ApiServer, members: list[Object]) -> list[Object]:
-    """Those that are ready, in this server's group."""
+def ready_members(server: RouteContext, members: list[Object]) -> list[Object]:
+    """The members that are ready and belong to this server's group."""
     own = server.store.standing()["member"]
     others = [each for each in members if each["id"] != own]
     ca = Path(server.pki_dir or "", "ca.crt").read_bytes() if others else b""
-    answers = _core.ask_masters(ca, api_addresses(others), ASK_SECONDS_MAX) if others else []
+    answers = _core.ask_masters(ca, api_addresses(others), PROBE_SECONDS_MAX) if others else []
     cluster, ready = server.store.members()[0], {own}
     for member, answer in zip(others, answers, strict=True):
         if answer and answer[0] and (answer[1] is None or (answer[1][0][0], answer[1][1]) == (cluster, member["id"])):
@@ -36,23 +33,23 @@ def working(server: ApiServer, members: list[Object]) -> list[Object]:
     return [each for each in members if each["id"] in ready]
 
 
-def require_majority_without(server: ApiServer, member: Object) -> None:
+def require_majority_without(server: RouteContext, member: Object) -> None:
     """Raises Conflict if the remaining masters would have no majority."""
     rest = [each for each in server.store.members()[1] if each["voter"] and each["id"] != member["id"]]
-    if server.shares or not member["voter"] or not rest:
+    if is_on_etcd(server) or not member["voter"] or not rest:
         return
-    up = working(server, rest)
+    up = ready_members(server, rest)
     if 2 * len(up) <= len(rest):
         down = ", ".join(each["name"] for each in rest if each not in up)
         raise Conflict(f"without {member['name']} the masters would have no majority: first start or remove {down}")
 
 
-def replaced_by(server: ApiServer, name: str) -> Object | None:
-    """The member whose place a host with this name can take; None if there is none. Raises Conflict if it works."""
+def replaceable_member(server: RouteContext, name: str) -> Object | None:
+    """The member that a host with this name would replace, if any. Raises Conflict if that member is healthy."""
     member = next((each for each in server.store.members()[1] if each["name"] == name), None)
-    if member is None or server.shares:
+    if member is None or is_on_etcd(server):
         return None
-    if working(server, [member]):
+    if ready_members(server, [member]):
         raise Conflict(f"master {name} works, at {api_addresses([member])[0]}")
     require_majority_without(server, member)
     return member

@@ -11,36 +11,37 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
+from knarr import _core
 from knarr.apiserver.crds.definitions import schema_of
 from knarr.apiserver.openapi import custom_schemas, documents
 from knarr.apiserver.openapi.type_tables import table
+from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
-    from knarr.apiserver.server import ApiServer
 
 Kind = Mapping[str, Any]
 
 _RESOURCE: Final = ("admissionregistration.k8s.io", "v1", "validatingadmissionpolicies")
 _MANAGER: Final = {"fieldManager": "validatingadmissionpolicy-status", "force": "true"}
 _APPLY: Final = "application/apply-patch+yaml"
-_KINDS_MAX: Final = 10  # of one rule
+_KINDS_MAX: Final = 10  # At most so many kinds are checked for each rule.
 _PREFIX: Final = "#/definitions/"
 
 
-class TypeChecks:
-    """The policies that have been checked, by their revisions."""
+class TypeChecker:
+    """Checks each revision of a policy once."""
 
-    def __init__(self, server: ApiServer) -> None:
-        self._server = server
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
         self._known: dict[str, int] = {}
 
-    def look(self, local: Local) -> None:
+    def reconcile(self, local: Local) -> None:
         """Check new and changed policies. Raises StatusError for a refused write."""
         try:
-            found = dict(self._server.machinery.revisions(*_RESOURCE))
+            found = dict(self._registry.machinery.revisions(*_RESOURCE))
         except KeyError:  # this server has no such kind
             return
         for name in [name for name, revision in found.items() if self._known.get(name) != revision]:
@@ -68,17 +69,20 @@ class TypeChecks:
 
     def check(self, policy: Object) -> list[Object]:
         """The policy's `expressionWarnings`."""
-        schemas = Schemas(self._server.kinds, lambda kind: schema_of(self._server, kind))
-        typed = [(name_of(kind), json.dumps(schemas.of(kind)).encode()) for kind in matched(policy, self._server.kinds)]
+        schemas = Schemas(self._registry.kinds, lambda kind: schema_of(self._registry.local, kind))
+        typed = [
+            (name_of(kind), json.dumps(schemas.of(kind)).encode())
+            for kind in matching_kinds(policy, self._registry.kinds)
+        ]
         if not typed:
             return []
         wanted = policy["spec"].get("paramKind") or {}
         group, _, version = wanted.get("apiVersion", "").rpartition("/")
         params = None
-        for kind in self._server.kinds:
+        for kind in self._registry.kinds:
             if (kind["group"], kind["version"], kind["kind"]) == (group, version, wanted.get("kind")):
                 params = json.dumps(schemas.of(kind)).encode()
-        found = self._server.check_types(json.dumps(policy).encode(), typed, params)
+        found = _core.check_types(json.dumps(policy).encode(), typed, params)
         return [{"fieldRef": field, "warning": warning} for field, warning in found]
 
 
@@ -86,7 +90,7 @@ def name_of(kind: Kind) -> str:
     return f"{kind['group']}/{kind['version']}, Kind={kind['kind']}"
 
 
-def matched(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
+def matching_kinds(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
     """The kinds that the policy's rules name. A rule with a wildcard says nothing about types."""
     found: dict[str, Kind] = {}
     known = list(kinds)
@@ -111,8 +115,7 @@ def _kinds(groups: list[str], versions: list[str], resources: list[str], known: 
 
 
 class Schemas:
-    """Schemas of kinds in which every reference is replaced by what it refers to. schema_of: reads that of a custom
-    kind."""
+    """The schemas of kinds, with all references inlined. `schema_of` reads a custom kind's schema."""
 
     def __init__(self, kinds: Iterable[Kind], schema_of: Callable[[Kind], Object]) -> None:
         self._schema_of = schema_of
@@ -135,7 +138,7 @@ class Schemas:
 
 
 def inline(schema: Object, definitions: Mapping[str, Object], above: tuple[str, ...] = ()) -> Object:
-    """The schema with all definitions in their places. One that contains itself ends in an object without fields."""
+    """Replace references by their definitions. A recursive reference becomes an object without fields."""
     if "$ref" in schema:
         name = schema["$ref"].removeprefix(_PREFIX)
         if name in above:

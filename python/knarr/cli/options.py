@@ -7,9 +7,10 @@ from typing import Any
 
 import click
 
-from knarr.cluster.config import Config, checked_path, default_data_dir, settle
-from knarr.cluster.settings import config_file, declarations, startup
-from knarr.cluster.settings.declarations import Setting
+from knarr.cluster import startup
+from knarr.cluster.config import Config, absolute_path, default_data_dir, settle
+from knarr.cluster.settings import config_file, declarations
+from knarr.cluster.settings.setting import Setting, split_items
 from knarr.cluster.supervision import notify
 
 Function = Callable[..., Any]
@@ -20,7 +21,7 @@ def data_dir(function: Function) -> Function:
     """--data-dir DIR, and --config FILE, which may name that directory."""
 
     def keep_path(context: click.Context, _option: click.Parameter, path: str | None) -> None:
-        context.meta[CONFIG_PATH] = None if path is None else checked_path("--config", path)
+        context.meta[CONFIG_PATH] = None if path is None else absolute_path("--config", path)
 
     def directory(context: click.Context, _option: click.Parameter, given: str | None) -> str | None:
         path = context.meta.get(CONFIG_PATH)
@@ -44,8 +45,8 @@ def option_of(setting: Setting) -> Function:
     """The flag of a setting. If it is not used, its value is None, or () for a list."""
 
     def split(_context: click.Context, _option: click.Parameter, given: tuple[str, ...]) -> tuple[str, ...]:
-        items = tuple(item for each in given for item in declarations.split_items(each))
-        # an empty name is an unset variable, which validation must see
+        items = tuple(item for each in given for item in split_items(each))
+        # An empty name usually comes from an unset shell variable. Keep it, so that validation rejects it.
         return given if setting.key == "tls-san" and "" in given else items
 
     flag = f"--{setting.key}"
@@ -66,18 +67,15 @@ def with_options(function: Function, declared: Sequence[Setting]) -> Function:
     return function
 
 
-def store_files(function: Function) -> Function:
-    """How to use the etcd of --store."""
+def etcd_settings(function: Function) -> Function:
     return with_options(function, declarations.STORE_ACCESS)
 
 
-def joining(function: Function) -> Function:
-    """Which cluster to join, and as what."""
+def join_settings(function: Function) -> Function:
     return with_options(function, declarations.JOIN)
 
 
-def cluster(function: Function) -> Function:
-    """The settings of a host."""
+def host_settings(function: Function) -> Function:
     return with_options(function, declarations.HOST)
 
 
@@ -85,13 +83,13 @@ def warn(text: str) -> None:
     click.echo(text, err=True)
 
 
-def requested(directory: str | None, flags: Mapping[str, Any]) -> startup.Requested:
+def merge_settings(directory: str | None, flags: Mapping[str, Any]) -> startup.RequestedSettings:
     """The flags of the running command, merged with its configuration file. Raises Refusal."""
-    return startup.requested(directory, click.get_current_context().meta.get(CONFIG_PATH), flags, warn)
+    return startup.merge_settings(directory, click.get_current_context().meta.get(CONFIG_PATH), flags, warn)
 
 
 def start_config(directory: str | None, flags: Mapping[str, Any]) -> Config:
     """The settings that the running command starts this host with. Raises Refusal."""
-    if notify.awaited():  # started by another knarr process, which has saved them
+    if notify.is_supervised():  # started by another knarr process, which has saved them
         return settle(directory, flags)
-    return startup.configure(requested(directory, flags), warn)
+    return startup.configure(merge_settings(directory, flags), warn)

@@ -1,4 +1,4 @@
-"""An informer: one list, then one watch that is resumed forever, as a stream of `Feed`s to a sink.
+"""An informer: one list, then one watch that is resumed forever, whose data goes to a sink.
 
                list (paged, from the server's cache)
     START ----------------------------------------> LISTED --- watch from its revision ---> FOLLOWING
@@ -21,13 +21,15 @@ import asyncio
 import json
 import logging
 import random
+import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Any, Final, NamedTuple, Protocol
 
-from knarr.client.errors import ApiError, Expired, TooManyRequests
+from knarr.client.errors import ApiError, Expired, TooManyRequests, of_status
 from knarr.client.http import HttpClient
+from knarr.client.large_events import LargeEvents, decode_header
 from knarr.client.protocol import Client, Object, Resource
 from knarr.kits.tasks import report_member
 
@@ -35,15 +37,16 @@ _log = logging.getLogger(__name__)
 
 _PAGE: Final = 500  # objects per list request
 _BACKOFF_FIRST: Final = 0.8  # seconds
-_BACKOFF_LIVED: Final = (
+_BACKOFF_RECONNECT: Final = (
     0.2  # seconds before reconnecting after a working watch broke: another server probably waits at the same address
 )
 _BACKOFF_MAX: Final = 30.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
-_SHORT_MAX: Final = 100  # watches in a row
-_LIVED: Final = 5.0  # seconds after which a watch counts as working
+_SHORT_WATCHES_MAX: Final = 100  # watches in a row
+_WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
 _FAILING: Final = 20.0  # seconds of failures before they are reported; a restart of the server takes less
 _RECOVERED: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
+_ITEMS_START: Final = re.compile(r'\{"kind":"\w+","apiVersion":"[^"]*","metadata":\{[^{}]*\},"items":\[')
 
 
 class Sink(Protocol):
@@ -71,7 +74,7 @@ class Sink(Protocol):
         ...
 
 
-def _is_from_the_future(error: ApiError) -> bool:
+def _is_revision_too_large(error: ApiError) -> bool:
     """Whether the server does not have our revision yet: it may have been restored from a backup."""
     return any(cause.get("reason") == "ResourceVersionTooLarge" for cause in error.causes())
 
@@ -83,7 +86,9 @@ class Informer:
     paths; one that does not know the parameter sends them all.
 
     While lists or watches keep failing, `error` has the last reason, and so has the health of the supervised task that
-    runs the informer. on_error_change: called when `error` is set or cleared."""
+    runs the informer. on_error_change: called when `error` is set or cleared.
+
+    paced: the events of large objects get a share of time (large_events.py). It needs a sink of this module."""
 
     def __init__(
         self,
@@ -101,7 +106,11 @@ class Informer:
         consistent: bool = False,
         changed_fields: Sequence[str] = (),
         on_error_change: Callable[[], object] = lambda: None,
+        paced: bool = False,
     ) -> None:
+        if paced and not isinstance(sink, _ParsingSink):
+            raise TypeError("a paced informer needs an ObjectSink or a VersionSink")
+        self._large_events = sink.enable_pacing() if paced and isinstance(sink, _ParsingSink) else None
         self.error: ApiError | None = None
         self._on_error_change = on_error_change
         self._failing_since: float | None = None
@@ -121,13 +130,17 @@ class Informer:
         self._random = random.Random(seed)
         self._revision = ""
         self._backoff = _BACKOFF_FIRST
-        self._short = 0
+        self._short_watches = 0
 
     async def run(self) -> None:
         """Runs until cancelled. Errors of the server or the connection are logged, counted and retried."""
+        if self._large_events:
+            self._large_events.resume()
         try:
             await self._run()
         finally:
+            if self._large_events:
+                self._large_events.pause()
             self._report(None)
 
     async def _run(self) -> None:
@@ -137,18 +150,18 @@ class Informer:
                     await self.list()
                 await self.follow()
             except ApiError as error:
-                if isinstance(error, Expired) or _is_from_the_future(error):
+                if isinstance(error, Expired) or _is_revision_too_large(error):
                     _log.info("watch expired, listing again", extra={"resource": self.resource.group_resource})
                     self._revision = ""
                     await self._wait(None)
                     continue
-                self._failed(error)
+                self._record_failure(error)
                 _log.warning(
                     "list or watch failed", extra={"resource": self.resource.group_resource, "error": str(error)}
                 )
                 await self._wait(error.retry_after if isinstance(error, TooManyRequests) else None)
 
-    def _failed(self, error: ApiError) -> None:
+    def _record_failure(self, error: ApiError) -> None:
         self.failures += 1
         if self._failing_since is None:
             self._failing_since = time.monotonic()
@@ -157,11 +170,11 @@ class Informer:
             self._report(str(error))
             self._on_error_change()
 
-    def _opened(self) -> None:
+    def _on_watch_opened(self) -> None:
         if self._failing_since is not None:
-            self._recovery = asyncio.get_running_loop().call_later(_RECOVERED, self._recovered)
+            self._recovery = asyncio.get_running_loop().call_later(_RECOVERED, self._clear_error)
 
-    def _recovered(self) -> None:
+    def _clear_error(self) -> None:
         self._failing_since = None
         if self.error is not None:
             self.error = None
@@ -173,8 +186,8 @@ class Informer:
 
     def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
         if isinstance(self._client, HttpClient):  # it retries a 429 for seconds, which looks like a quiet watch
-            return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._opened)
-        self._opened()
+            return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._on_watch_opened)
+        self._on_watch_opened()
         return self._client.stream(self._path, params=params, accept=self._accept)
 
     async def list(self) -> None:
@@ -215,15 +228,15 @@ class Informer:
         finally:
             if self._recovery is not None:
                 self._recovery.cancel()
-            if time.monotonic() - began > _LIVED:
-                self._backoff, self._short = _BACKOFF_LIVED, 0
+            if time.monotonic() - began > _WORKING_SECONDS:
+                self._backoff, self._short_watches = _BACKOFF_RECONNECT, 0
             elif time.monotonic() - began < 1.0:
-                self._short += 1
-        if self._short > _SHORT_MAX:  # if a server keeps ending watches immediately, increase the delay
+                self._short_watches += 1
+        if self._short_watches > _SHORT_WATCHES_MAX:  # if a server keeps ending watches immediately, increase the delay
             await self._wait(None)
 
-    async def _wait(self, asked: float | None) -> None:
-        pause = asked if asked is not None else self._backoff * (1 + self._random.random())
+    async def _wait(self, retry_after: float | None) -> None:
+        pause = retry_after if retry_after is not None else self._backoff * (1 + self._random.random())
         self._backoff = min(self._backoff * 2, _BACKOFF_MAX)
         await asyncio.sleep(pause)
 
@@ -243,6 +256,11 @@ class _ParsingSink(ABC):
         self._decoder = json.JSONDecoder(object_hook=None if objects is dict else objects)
         self._seen: set[tuple[str, str]] = set()
         self._rest = bytearray()
+        self._large_events: LargeEvents | None = None
+
+    def enable_pacing(self) -> LargeEvents:
+        self._large_events = LargeEvents(self._apply_line)
+        return self._large_events
 
     @abstractmethod
     def _put(self, item: Object) -> None: ...
@@ -252,40 +270,66 @@ class _ParsingSink(ABC):
 
     def begin(self) -> None:
         self._seen = set()
+        if self._large_events:
+            self._large_events.clear()
 
     def page(self, body: bytes) -> tuple[str, str]:
-        answer: dict[str, Any] = self._decoder.decode(body.decode())
-        kind, api_version = str(answer.get("kind", "")).removesuffix("List"), answer.get("apiVersion", "")
-        for item in answer.get("items") or []:
+        text = body.decode()
+        start = _ITEMS_START.match(text)
+        page: dict[str, Any] = self._decoder.decode(start[0] + "]}" if start else text)
+        kind, api_version = str(page.get("kind", "")).removesuffix("List"), page.get("apiVersion", "")
+        for item in self._decode_items(text, start.end()) if start else page.get("items") or ():
             item.setdefault("kind", kind)
             item.setdefault("apiVersion", api_version)
             self._seen.add(_key(item))
             self._put(item)
-        meta = answer.get("metadata") or {}
+        meta = page.get("metadata") or {}
         return str(meta.get("resourceVersion") or ""), str(meta.get("continue") or "")
+
+    def _decode_items(self, text: str, offset: int) -> Iterator[Object]:
+        """Decode one item at a time, because a decoded page can take twenty times its size."""
+        while text[offset] != "]":
+            if text[offset] in ", \t\r\n":
+                offset += 1
+            else:
+                item, offset = self._decoder.raw_decode(text, offset)
+                yield item
 
     def reset(self) -> None:
         self._rest = bytearray()
 
     def chunk(self, body: bytes) -> str:
-        from knarr.client.errors import of_status
-
         self._rest += body
         if b"\n" not in body:  # a large object comes in many chunks
             return ""
         *lines, self._rest = self._rest.split(b"\n")
         revision = ""
-        for line in filter(None, lines):
-            event = self._decoder.decode(line.decode())
-            item = event["object"]
-            if event["type"] == "ERROR":
-                raise of_status(item)
-            revision = item["metadata"]["resourceVersion"]
-            if event["type"] == "DELETED":
-                self._drop(_key(item), item)
-            elif event["type"] != "BOOKMARK":
-                self._put(item)
+        for line in map(bytes, filter(None, lines)):
+            if self._large_events is None or (event := decode_header(line)) is None:
+                event = self._apply_line(line)
+            elif event["type"] == "DELETED":
+                self._apply(event)
+            else:
+                self._large_events.put(*_key(event["object"]), line)
+            revision = event["object"]["metadata"]["resourceVersion"]
         return revision
+
+    def _apply_line(self, line: bytes) -> Object:
+        event: Object = self._decoder.decode(line.decode())
+        if event["type"] == "ERROR":
+            raise of_status(event["object"])
+        if event["type"] != "BOOKMARK":
+            self._apply(event)
+        return event
+
+    def _apply(self, event: Object) -> None:
+        item = event["object"]
+        if self._large_events:
+            self._large_events.discard(*_key(item))
+        if event["type"] == "DELETED":
+            self._drop(_key(item), item)
+        else:
+            self._put(item)
 
 
 class ObjectSink(_ParsingSink):

@@ -5,26 +5,24 @@ from __future__ import annotations
 
 import tempfile
 import time
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.api.admin_client import call, require_master, translate_api_errors
 from knarr.cluster.config import Config
 from knarr.cluster.pki.key_file import check_directory, key_file, reporting_file_errors
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.waiting import wait_until
+from knarr.cluster.waiting import Say, wait_until
 from knarr.files import encryption_file
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory
 
 PATH = "/knarr/v1/encryption"
-STEP_SECONDS_MAX = 600.0  # without progress; a purge takes as long as a snapshot
-OBSTACLE_SECONDS_MAX = 5.0  # the masters retry every second, and a new leader first takes the others for down
-CONTINUES = "the masters continue by themselves; `knarr secrets status` shows how far they are"
+STEP_SECONDS_MAX = 600.0  # The longest time without progress. A purge takes as long as a snapshot.
+BLOCKED_SECONDS_MAX = 5.0  # Masters retry every second, and a new leader briefly sees the others as down.
+BACKGROUND_HINT = "the masters continue by themselves; `knarr secrets status` shows how far they are"
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/encryption.md"
-Say = Callable[[str], None]
 Status = dict[str, Any]
 
 
@@ -50,28 +48,23 @@ def restore_keys(config: Config, content: bytes) -> None:
 def status(config: Config) -> Status:
     """The response of GET /knarr/v1/encryption. Raises Refusal."""
     require_master(config)
-    with failing_as("cannot read the state of the encryption"):
+    with translate_api_errors("cannot read the state of the encryption"):
         return call(config, "GET", PATH)
-
-
-def require_master(config: Config) -> None:
-    if not config.master:
-        raise Refusal("this host is a node, not a master", "run it on a master")
 
 
 def enable(config: Config, say: Say) -> Status:
     """Encrypt all Secrets, and wait until no master has a plain one. Raises Refusal."""
     require_master(config)
-    with failing_as("cannot enable encryption", "see docs/encryption.md"):
+    with translate_api_errors("cannot enable encryption", "see docs/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
-    found, patience = await_finished(config, say), Deadline(OBSTACLE_SECONDS_MAX)
+    found, grace = await_finished(config, say), Deadline(BLOCKED_SECONDS_MAX)
     while copies := [f"{path} on {each['name']}" for each in found["masters"] for path in each["plainCopies"]]:
-        if patience.expired():
+        if grace.expired():
             raise Refusal(
                 f"Secrets are encrypted, but these older copies may hold them in plain form: {', '.join(copies)}",
                 "make a new backup, then delete them or move them to a safe place",
             )
-        time.sleep(0.2)  # the masters are looking at their files again
+        time.sleep(0.2)  # The masters are checking their files again.
         found = status(config)
     return found
 
@@ -80,7 +73,7 @@ def rotate(config: Config, say: Say) -> Status:
     """Change the key, or wait for a change that is not finished. Raises Refusal."""
     if not status(config)["enabled"]:
         raise Refusal("Secrets are not encrypted", "run `knarr secrets enable`")
-    with failing_as("cannot rotate the key", "see docs/encryption.md"):
+    with translate_api_errors("cannot rotate the key", "see docs/encryption.md"):
         if not call(config, "POST", f"{PATH}/rotate", {})["begun"]:
             say("continuing the change that began earlier; run the command again for another key")
     return await_finished(config, say)
@@ -88,36 +81,36 @@ def rotate(config: Config, say: Say) -> Status:
 
 def await_finished(config: Config, say: Say) -> Status:
     found: Status = {}
-    deadline, patience = Deadline(STEP_SECONDS_MAX), Deadline(OBSTACLE_SECONDS_MAX)
+    deadline, grace = Deadline(STEP_SECONDS_MAX), Deadline(BLOCKED_SECONDS_MAX)
 
     def pending() -> str:
         try:
             found.update(call(config, "GET", PATH))
         except ApiError as error:
             if error.code != 503:
-                raise Refusal(error.message, CONTINUES) from None
+                raise Refusal(error.message, BACKGROUND_HINT) from None
             return error.message
         except Refusal as refusal:
-            raise Refusal(refusal.message, CONTINUES) from None
+            raise Refusal(refusal.message, BACKGROUND_HINT) from None
         if found["finished"]:
             return ""
-        cause, refusal_due = remaining(found), obstacle(config, found)
+        cause, refusal_due = remaining_work(found), blocking_problem(config, found)
         deadline.progress(cause)
-        patience.progress((cause, refusal_due and refusal_due.message))
+        grace.progress((cause, refusal_due and refusal_due.message))
         # Masters that are neither down nor failing still make progress.
         working = any(each["pending"] and not each["down"] and not each["problem"] for each in found["masters"])
         failing = any(each["problem"] for each in found["masters"])
-        if refusal_due is not None and (failing or not working) and patience.expired():
+        if refusal_due is not None and (failing or not working) and grace.expired():
             raise refusal_due
         return cause
 
-    wait_until("the masters", pending, deadline, CONTINUES, say)
+    wait_until("the masters", pending, deadline, BACKGROUND_HINT, say)
     if config.store:
         say(ETCD_NOTE)
     return found
 
 
-def remaining(found: Status) -> str:
+def remaining_work(found: Status) -> str:
     """What an unfinished change waits for."""
     if stale := found["secrets"]["olderKeys"] + found["secrets"]["plain"]:
         return f"{stale} Secrets are to be rewritten"
@@ -125,8 +118,8 @@ def remaining(found: Status) -> str:
     return "; ".join(pending) or "the leader has not confirmed it"
 
 
-def obstacle(config: Config, found: Status) -> Refusal | None:
-    """What needs an administrator, if anything."""
+def blocking_problem(config: Config, found: Status) -> Refusal | None:
+    """The problem that an administrator must solve before the change can finish, if any."""
     for each in found["masters"]:
         if each["down"]:
             remove = f"knarr host remove {each['name']}"
@@ -146,7 +139,7 @@ def status_lines(found: Status) -> list[str]:
 
 
 def status_problem(found: Status) -> Refusal | None:
-    """For `knarr status`. A master whose key file is gone would not start again."""
+    """The first problem that a master reports. One whose key file is gone would not start again."""
     for each in found.get("masters", ()):
         if each["problem"]:
             hint = f"run `knarr status` on {each['name']}; see docs/encryption.md"

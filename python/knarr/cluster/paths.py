@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+from knarr.kits.system.paths import make_directory, write_atomic
+
 
 @dataclass(frozen=True, slots=True)
 class Paths:
@@ -100,6 +102,10 @@ class Paths:
         return self.run / "state.json"
 
     @property
+    def log_level(self) -> Path:
+        return self.run / "log-level"
+
+    @property
     def controllers_metrics(self) -> Path:
         """The socket from which the server reads the controllers' metrics."""
         return self.run / "controllers.sock"
@@ -113,3 +119,9 @@ class Paths:
     def node_netns(self) -> Path:
         """The network namespace of the node."""
         return self.run / "netns"
+
+
+def write_private(path: Path, data: bytes) -> None:
+    """Write a file with mode 0600 atomically: readers see either the old content or the new one."""
+    make_directory(path.parent, 0o700)
+    write_atomic(path, data, 0o600)

@@ -5,6 +5,15 @@ from __future__ import annotations
 import errno
 import os
 
+JOIN_AGAIN = (
+    "run `knarr join` again, with the command that `knarr token create --print-join-command` prints on a master;"
+    " volumes stay"
+)
+JOIN_AS_MASTER = (
+    "run `knarr join --master`, with the command that `knarr token create --master --print-join-command` prints on a"
+    " working master; volumes stay"
+)
+
 
 class Refusal(Exception):
     """An error that the user can fix.
@@ -22,8 +31,8 @@ class Refusal(Exception):
         return f"error: {self.message}" + (f"\nhint: {self.hint}" if self.hint else "")
 
 
-def refused_by_machine(cause: OSError, fallback: str | os.PathLike[str] = "") -> Refusal:
-    """A system error as a message for the user. fallback: what it is about, if the error does not contain a name."""
+def os_error_refusal(cause: OSError, fallback: str | os.PathLike[str] = "") -> Refusal:
+    """Convert a system error to a message for the user. `fallback` is the path to show if the error has none."""
     named: str | bytes | os.PathLike[str] = fallback if cause.filename is None else cause.filename
     why = cause.strerror or str(cause)
     return Refusal(f"{os.fsdecode(named)}: {why}" if named else why, HINTS.get(cause.errno or 0, "check what is there"))

@@ -11,11 +11,10 @@ from knarr.cluster.api import group_record, masters, peers
 from knarr.cluster.api.group_record import Record
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
-from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 
-REPLACE = f"to replace this master's store, {JOIN_AS_MASTER}"
-RESCUED = "rescued"  # an empty file in the store's directory: its snapshot was written from memory, and lacks nothing
+REPLACE_HINT = f"to replace this master's store, {JOIN_AS_MASTER}"
+RESCUE_MARKER = "rescued"  # This empty file marks a store whose snapshot was written from memory, and is complete.
 
 
 @dataclasses.dataclass(frozen=True)
@@ -41,8 +40,8 @@ class StoreFiles:
         return cls(tuple(numbers(r"log-([0-9a-f]{8})\.seg")), max(snapshots, default=None))
 
     def can_follow(self, earlier: StoreFiles) -> bool:
-        """Whether the store itself can have made these of the earlier ones. It replaces a snapshot only by a later
-        one, and removes only its oldest segments, once it has a snapshot."""
+        """Whether normal operation can turn the `earlier` files into these. The store replaces a snapshot only by a
+        later one, and removes only its oldest segments, once it has a snapshot."""
         if earlier.snapshot is not None and (self.snapshot is None or self.snapshot < earlier.snapshot):
             return False
         if not earlier.segments:
@@ -53,13 +52,13 @@ class StoreFiles:
         return not has_gap and (self.snapshot is not None or self.segments[0] == earlier.segments[0])
 
 
-def cure(config: Config) -> str:
+def repair_hint(config: Config) -> str:
     """What to do about a store that cannot be used."""
-    if peers.fellow_masters(config):
-        return f"{REPLACE}. If no master works, see docs/recovery.md"
+    if peers.peer_addresses(config):
+        return f"{REPLACE_HINT}. If no master works, see docs/recovery.md"
     if is_rescued(config):
         return "the server has saved its data from memory: run `knarr recover --force-new-cluster` to go on with it"
-    newest = backup_state.newest(config)
+    newest = backup_state.newest_path(config)
     hint = "put the store back, or run `knarr snapshot restore FILE`"
     hint += f" with the newest backup, {newest}" if newest else " with a backup"
     if has_data(config):
@@ -68,7 +67,7 @@ def cure(config: Config) -> str:
 
 
 def is_rescued(config: Config) -> bool:
-    return (config.paths.store / RESCUED).exists() and has_data(config)
+    return (config.paths.store / RESCUE_MARKER).exists() and has_data(config)
 
 
 def has_data(config: Config) -> bool:
@@ -82,14 +81,14 @@ def has_log(config: Config) -> bool:
 
 
 def local_problem(config: Config) -> Refusal | None:
-    """Why this master must not start, by its own files. The store itself finds damage when it is opened."""
+    """Why this master's own files forbid a start. The store finds damage itself when it is opened."""
     if not config.master:
         return None
     record, paths = group_record.read(config), config.paths
     if record is not None and record.superseded_by is not None:
-        return superseded(record)
+        return superseded_error(record)
     if record is not None and record.removed:
-        return removed()
+        return removed_error()
     if config.store:
         return None
     if record is None:  # a directory of an earlier release, or one that has lost its record too
@@ -98,20 +97,20 @@ def local_problem(config: Config) -> Refusal | None:
     elif record.member:
         is_lost = not has_data(config)
     else:  # a master that has only just joined has no store yet, and so no label
-        is_lost = (paths.store / group_record.LABEL).exists() and not has_log(config)
+        is_lost = (paths.store / group_record.LABEL_FILE).exists() and not has_log(config)
     if is_lost:
         what = "its files log-*.seg are" if paths.store.exists() else "it is"
-        return Refusal(f"this master has lost its data in {paths.store}: {what} missing", cure(config))
+        return Refusal(f"this master has lost its data in {paths.store}: {what} missing", repair_hint(config))
     return None
 
 
-def removed() -> Refusal:
+def removed_error() -> Refusal:
     return Refusal("this master was removed from the cluster", f"to add it again, {JOIN_AS_MASTER}")
 
 
-def superseded(record: Record) -> Refusal:
+def superseded_error(record: Record) -> Refusal:
     message = f"the cluster was recovered or restored without this master, and continues as {record.latest}"
-    return Refusal(message, REPLACE)
+    return Refusal(message, REPLACE_HINT)
 
 
 def check(config: Config) -> None:
@@ -122,18 +121,18 @@ def check(config: Config) -> None:
     if record is None:
         return
     moved_from = [record.address] if record.address not in ("", masters.own_address(config)) else []
-    found = peers.ask(config, [*peers.fellow_masters(config), *moved_from])
+    found = peers.probe(config, [*peers.peer_addresses(config), *moved_from])
     if later := peers.latest_after(record, found):
         record = dataclasses.replace(record, superseded_by=later.group)
         with suppress(OSError):  # on a full disk, the next start asks again
             group_record.write(config, record)
-        raise superseded(record)
+        raise superseded_error(record)
     for peer in found:
         if peer.address in moved_from and peer.group == record.group and peer.member == record.member:
-            raise copy_of(config.node_name, peer.address.rpartition(":")[0])
+            raise duplicate_error(config.node_name, peer.address.rpartition(":")[0])
 
 
-def copy_of(name: str, address: str) -> Refusal:
+def duplicate_error(name: str, address: str) -> Refusal:
     from knarr.agent.node.duplicate import copy_error
 
     error = copy_error(name, address)
@@ -148,7 +147,7 @@ def checkpoint(config: Config) -> tuple[int, int, int] | None:
     return int(record.group.id, 16), record.member, record.applied
 
 
-def stored_problem(config: Config) -> Refusal | None:
+def data_problem(config: Config) -> Refusal | None:
     """Open the store of a stopped master, and return why its data cannot be used."""
     from knarr import _core
 
@@ -160,5 +159,5 @@ def stored_problem(config: Config) -> Refusal | None:
         _core.Store.open(config.paths.store, checkpoint=checkpoint(config)).close()
     except OSError as cause:
         if getattr(cause, "unusable", False):
-            return Refusal(str(cause), cure(config))
+            return Refusal(str(cause), repair_hint(config))
     return None

@@ -15,7 +15,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from google.protobuf import any_pb2
 
@@ -23,11 +23,9 @@ from knarr.kits.tasks import TaskSet
 
 from . import spec
 from .api import containers_pb2
+from .connection import Connection
 from .errors import Error, NotFound
 from .images import Image
-
-if TYPE_CHECKING:
-    from .client import Client
 
 RUNTIME = "io.containerd.runc.v2"
 STREAM_BYTES_MAX = 1 << 20
@@ -69,11 +67,11 @@ class Pipes:
 
 
 class Process:
-    """A process in a container. stdout and stderr: to read from. A process whose output nobody reads has to wait."""
+    """A process in a container. It blocks if nobody reads its `stdout` and `stderr`."""
 
     def __init__(
         self,
-        client: Client,
+        client: Connection,
         container: str,
         exec_id: str,
         pid: int,
@@ -96,7 +94,7 @@ class Process:
             return self._code
 
     async def output(self) -> tuple[int, bytes, bytes]:
-        """Wait for its end: (exit code, stdout, stderr)."""
+        """Wait until the process exits, and return its exit code, stdout and stderr."""
         stdout, stderr, code = await asyncio.gather(self.stdout.read(), self.stderr.read(), self.wait())
         return code, stdout, stderr
 
@@ -109,7 +107,7 @@ class Process:
 class Container:
     """A container. `Client.container` makes one."""
 
-    def __init__(self, client: Client, name: str, document: Mapping[str, Any]) -> None:
+    def __init__(self, client: Connection, name: str, document: Mapping[str, Any]) -> None:
         self._client, self.name, self._spec = client, name, document
         self._pipes: list[Pipes] = []
         self._tasks = TaskSet("container")
@@ -183,7 +181,7 @@ class Container:
 
 
 async def create(
-    client: Client,
+    client: Connection,
     name: str,
     image: Image,
     command: Sequence[str],

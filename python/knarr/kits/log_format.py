@@ -7,10 +7,11 @@ import logging
 import sys
 import time
 
-STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
+LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+RECORD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
 
-class Fields(logging.Formatter):
+class FieldFormatter(logging.Formatter):
     """A constant message followed by its fields: `watch expired resource=pods`.
 
     Messages, fields and exceptions may contain users' text. So control characters are escaped, and the lines of a
@@ -18,7 +19,7 @@ class Fields(logging.Formatter):
     """
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        fields = (f"{key}={quoted(value)}" for key, value in vars(record).items() if key not in STANDARD)
+        fields = (f"{key}={quote(value)}" for key, value in vars(record).items() if key not in RECORD_ATTRIBUTES)
         return printable(" ".join([super().formatMessage(record), *fields]))
 
     def format(self, record: logging.LogRecord) -> str:
@@ -29,7 +30,7 @@ def printable(text: str) -> str:
     return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
-def quoted(value: object) -> str:
+def quote(value: object) -> str:
     """A field's value, in quotes if it would not read as one word."""
     text = str(value)
     return json.dumps(text, ensure_ascii=False) if not text or any(c.isspace() or c in '"=' for c in text) else text
@@ -38,7 +39,13 @@ def quoted(value: object) -> str:
 def log_to_stderr() -> None:
     """Log in this format, unless the program has configured logging itself."""
     handler = logging.StreamHandler(sys.stderr)
-    formatter = Fields("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
+    formatter = FieldFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
     formatter.converter = time.gmtime
     handler.setFormatter(formatter)
     logging.basicConfig(level=logging.INFO, handlers=[handler])
+
+
+def set_level(level: str) -> None:
+    """Set this process's level to one of LEVELS. Libraries log no debug lines, which might contain credentials."""
+    logging.getLogger().setLevel(max(LEVELS[level], logging.INFO))
+    logging.getLogger("knarr").setLevel(LEVELS[level])

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from knarr import _core
 from knarr._core import client_metrics, process_metrics
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.prometheus import Family, Sample, gauge
 
 __all__ = ["build_info", "certificate_expiry", "certificates", "client_metrics", "process_metrics", "version"]
@@ -16,15 +17,15 @@ ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 def version(level: str) -> dict[str, str]:
-    """The content of /version. level: of Kubernetes, such as 1.34.2."""
+    """The content of /version. `level` is the Kubernetes version, such as 1.34.2."""
     major, minor, _ = level.split(".")
     return {
         "major": major,
         "minor": minor,
-        "gitVersion": f"v{level}+knarr{_core.__version__}",
-        "gitCommit": "",
-        "gitTreeState": "clean",
-        "buildDate": "1970-01-01T00:00:00Z",
+        "gitVersion": f"v{level}+knarr{BUILD.version}",
+        "gitCommit": BUILD.commit,
+        "gitTreeState": BUILD.tree_state,
+        "buildDate": BUILD.date,
         "goVersion": "",
         "compiler": "rustc",
         "platform": f"{platform.system().lower()}/{ARCHITECTURES.get(platform.machine(), platform.machine())}",
@@ -32,13 +33,13 @@ def version(level: str) -> dict[str, str]:
 
 
 def build_info(fields: Mapping[str, str]) -> Family:
-    """fields: of /version."""
+    """The fields of /version as a metric."""
     labels = {"".join(f"_{c.lower()}" if c.isupper() else c for c in name): value for name, value in fields.items()}
     return gauge("kubernetes_build_info", "The version, as labels.", 1, **labels)
 
 
 def certificate_expiry(directory: Path) -> dict[str, int]:
-    """Seconds since 1970, by the name of each `.crt` file. A file that is damaged or cannot be read has 0."""
+    """The expiry of each `.crt` file, in seconds since 1970; 0 if it is damaged or unreadable."""
     found = {}
     for path in sorted(directory.glob("*.crt")):
         try:

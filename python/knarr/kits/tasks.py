@@ -48,7 +48,7 @@ class TaskSet:
     def _done(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)
         if not task.cancelled() and (error := task.exception()) is not None:
-            log.error("task failed: task=%s error=%r", task.get_name(), error, exc_info=error)
+            log.error("task failed", extra={"task": task.get_name(), "error": repr(error)}, exc_info=error)
 
     async def close(self) -> None:
         tasks = [task for task in self._tasks if task is not asyncio.current_task()]
@@ -109,10 +109,8 @@ class Backoff:
 
 @dataclass(frozen=True)
 class TaskFailure:
-    """critical: the process cannot do its main job without this task."""
-
     reason: str
-    critical: bool
+    critical: bool  # The process cannot do its main job without this task.
 
 
 class TaskHealth:
@@ -124,7 +122,7 @@ class TaskHealth:
         self._groups: dict[str, dict[object, TaskFailure]] = {}
 
     def set_member(self, name: str, member: object, failure: TaskFailure | None) -> None:
-        """For many of a kind under one name, which shows the failure of the first that is still failing."""
+        """Set the failure of one member of a group. The group shows that of its first failing member."""
         group = self._groups.setdefault(name, {})
         if failure is None:
             group.pop(member, None)
@@ -143,7 +141,7 @@ class TaskHealth:
 
 
 @dataclass
-class _Supervised:
+class _SupervisedTask:
     name: str
     health: TaskHealth
     critical: bool
@@ -155,7 +153,7 @@ class _Supervised:
         self.health.set(self.name, None if reason is None else TaskFailure(reason, self.critical))
 
 
-_current: ContextVar[_Supervised | None] = ContextVar("supervised", default=None)
+_current: ContextVar[_SupervisedTask | None] = ContextVar("supervised", default=None)
 
 
 async def supervise(
@@ -167,7 +165,7 @@ async def supervise(
     health: by default that of the supervised task which this one runs in. Without any, failures are only logged.
     """
     parent = _current.get()
-    task = _Supervised(name, health or (parent.health if parent else TaskHealth()), critical)
+    task = _SupervisedTask(name, health or (parent.health if parent else TaskHealth()), critical)
     loop, backoff = asyncio.get_running_loop(), Backoff(RESTART_SECONDS_FIRST, RESTART_SECONDS_LAST)
     last_reason = ""
     _current.set(task)
@@ -185,7 +183,7 @@ async def supervise(
                 if _is_cancelling():
                     raise
                 reason = describe_error(error)
-                log.error("task failed: task=%s error=%s", name, reason, exc_info=reason != last_reason)
+                log.error("task failed", extra={"task": name, "error": reason}, exc_info=reason != last_reason)
             task.report(last_reason := reason)
             lasted = loop.time() - began
             if lasted > STABLE_SECONDS:

@@ -14,13 +14,15 @@ from knarr.client.events import Event
 from knarr.client.informer import VersionSink
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Latch, describe_error
-from knarr.network.pacing import Alarm, Pacer, run_in_turns
+from knarr.network.copy_limits import CopyLimit
+from knarr.network.pacing import Pacer, ResumeTimer, run_in_turns
 from knarr.network.services import Key
 from knarr.network.values import Warn
 
 log = logging.getLogger("knarr.network")
 
 REASON = "NetworkConfigIgnored"
+TOO_LARGE = "it gets or allows no traffic until it changes: its namespace has too much data of this kind for the node"
 WARNINGS_PER_EVENT = 3
 REJECTED_SECONDS_MAX = 10.0
 """Masters that have just come back may reject a watch for a moment."""
@@ -50,9 +52,11 @@ class Watch:
         field_selector: str = "",
         changed_fields: Sequence[str] = (),
         pacer: Pacer | None = None,
+        limit: CopyLimit | None = None,
     ) -> None:
+        self._limit = limit
         self._pacer = pacer or Pacer()
-        self._alarm = Alarm(self._pacer, self._resume)
+        self._resume_timer = ResumeTimer(self._pacer, self._resume)
         self._delayed: dict[str, OrderedDict[Key, bytes]] = {}
         self._first_rejection: tuple[float, int] | None = None
         self._is_lost = False
@@ -69,6 +73,7 @@ class Watch:
             field_selector=field_selector,
             changed_fields=changed_fields,
             on_error_change=changed.set,
+            paced=True,
         )
 
     async def wait_listed(self) -> None:
@@ -96,7 +101,7 @@ class Watch:
         return self._is_lost
 
     def report_conflicts(self, conflicts: dict[Key, str]) -> None:
-        """Takes all current problems that depend on more than one object, and records the new ones."""
+        """Record an Event for each new conflict. The argument has all current ones."""
         for key, message in conflicts.items():
             if self._conflicts.get(key) != message and key in self.sink.versions:
                 self._warn(key, message)
@@ -110,7 +115,7 @@ class Watch:
                     self._handle(key, item)
                 return
             self._delayed[namespace] = OrderedDict()
-            self._alarm.set(self._delayed)
+            self._resume_timer.set(self._delayed)
         self._delayed[namespace][key] = marshal.dumps(item)  # the dicts take ten times as much memory
         if item is None:  # an object that replaces it must come first
             self._delayed[namespace].move_to_end(key)
@@ -120,7 +125,7 @@ class Watch:
             while namespace in self._delayed and not self._pacer.delay(namespace):
                 with self._pacer.charging(namespace):
                     self._handle_next(namespace)
-        self._alarm.set(self._delayed)
+        self._resume_timer.set(self._delayed)
 
     def _handle_delayed(self) -> Iterator[None]:
         for namespace in [key[0] for queue in self._delayed.values() for key in queue]:
@@ -137,7 +142,11 @@ class Watch:
     def _handle(self, key: Key, item: Object | None) -> None:
         warnings: list[str] = []
         try:
-            result = self._remove(key) if item is None else self._put(item, warnings.append)
+            kept = item
+            if self._limit is not None and not self._limit.admit(key, item) and item is not None:
+                kept = self._limit.fallback(item)
+                warnings.append(TOO_LARGE)
+            result = self._remove(key) if kept is None else self._put(kept, warnings.append)
         except Exception as error:
             log.exception("could not read an object: kind=%s key=%s", self.informer.resource.kind, key)
             warnings, result = [f"this version is ignored: {describe_error(error)}"], None

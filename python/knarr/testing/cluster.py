@@ -45,27 +45,27 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
-_MEMORY: Final = "/dev/shm"
+_TMPFS: Final = "/dev/shm"
 _NEVER: Final = 100 * 365 * 86400  # seconds
 _JUMPS_MAX: Final = 50
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
 _UNTAINT_SECONDS_MAX: Final = 60
 # The interval between two checks for writes, how many checks in a row must find none, and the total time limit in
 # seconds.
-_LOOK, _QUIET_LOOKS, _SETTLE_MAX = 0.002, 3, 1.0
-_SOON: Final = 0.2  # seconds: a status is delayed by half of this
+_POLL_SECONDS, _QUIET_POLLS, _SETTLE_MAX = 0.002, 3, 1.0
+_PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
 _NAMES: Final = ("localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", _HOST, "10.96.0.1")
 _LEAVES: Final = (
     Leaf("apiserver", "kube-apiserver", names=_NAMES),
     Leaf("kubelet-client", "kube-apiserver-kubelet-client", "system:masters"),
     Leaf("admin", "kubernetes-admin", "system:masters"),
 )
-_running_in: list[int] = []  # the process of each running Cluster
+_cluster_pids: list[int] = []  # the process of each running Cluster
 
 
 class Cluster:
-    """folder: where the data is stored, so that a later Cluster finds it again; None: in memory. controllers: names, or
-    None for all. Use it in a `with` block, or call start() and stop()."""
+    """A control plane in this process. Use it in a `with` block, or call start() and stop(). With `folder`, the data is
+    kept there for a later Cluster. `controllers` names those to run; the default is all."""
 
     def __init__(
         self, folder: str | os.PathLike[str] | None = None, *, controllers: tuple[str | Controller, ...] | None = None
@@ -78,7 +78,7 @@ class Cluster:
         self._stop = asyncio.Event()
         self._nodes: HollowNodes | None = None
         self._clients: list[SyncClient] = []
-        self._endings = contextlib.ExitStack()
+        self._cleanup = contextlib.ExitStack()
         self.kubeconfig = Path()
 
     def __enter__(self) -> Cluster:
@@ -91,27 +91,32 @@ class Cluster:
 
     def start(self) -> Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
-        if set(_running_in) - {os.getpid()}:  # its threads may have held locks, such as that of an import
+        if set(_cluster_pids) - {os.getpid()}:  # its threads may have held locks, such as that of an import
             raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
-        with contextlib.ExitStack() as endings:
-            _running_in.append(os.getpid())
-            endings.callback(_running_in.remove, os.getpid())
-            folder = self._folder or endings.enter_context(in_memory())
+        with contextlib.ExitStack() as cleanup:
+            _cluster_pids.append(os.getpid())
+            cleanup.callback(_cluster_pids.remove, os.getpid())
+            folder = self._folder or cleanup.enter_context(temporary_folder())
             config = self._prepare(folder)
             options = Options(
-                str(config.paths.store), str(config.paths.pki), _HOST, 0, config.service_cidr, fsync=False
+                str(config.paths.store),
+                str(config.paths.pki),
+                _HOST,
+                0,
+                config.service_cidr,
+                fsync=False,
+                controllers_in_process=self._controllers != (),
             )
             self._server = server = ApiServer.open(options)
-            endings.callback(server.stop)
-            server.controllers_in_process = self._controllers != ()
+            cleanup.callback(server.stop)
             server.start(options)
             ensure_account(server)
             self.kubeconfig = config.paths.admin_kubeconfig
             config = Config(str(folder), "none", _HOST, server.port)
             kubeconfig.write(config, self.kubeconfig, f"server: {config.server_url}")
-            self._begin(config)
-            endings.callback(self._end)
-            self._endings = endings.pop_all()
+            self._start_loop(config)
+            cleanup.callback(self._stop_loop)
+            self._cleanup = cleanup.pop_all()
         return self
 
     def stop(self) -> None:
@@ -119,7 +124,7 @@ class Cluster:
         for client in self._clients:
             client.close()
         self._clients.clear()
-        self._endings.close()
+        self._cleanup.close()
 
     @property
     def client(self) -> SyncClient:
@@ -154,8 +159,8 @@ class Cluster:
         loop, stop = self._running()[1], asyncio.Event()
         config = RunConfig(kubeconfig=self.kubeconfig, controllers=controllers, own_accounts=False)
         operator = asyncio.run_coroutine_threadsafe(serve(config, stop), loop)
-        self._endings.callback(operator.result)
-        self._endings.callback(loop.call_soon_threadsafe, stop.set)
+        self._cleanup.callback(operator.result)
+        self._cleanup.callback(loop.call_soon_threadsafe, stop.set)
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
         """Skip a period of time within a moment: Events expire, back-offs and deadlines end, nodes stay Ready.
@@ -176,16 +181,16 @@ class Cluster:
             clock.advance(step)
             if self._nodes is not None:
                 self.run(self._nodes.advance(step))
-            loop.call_soon_threadsafe(lambda: None)  # it sleeps until a time that has already passed
+            loop.call_soon_threadsafe(lambda: None)  # Wake the loop, whose timers are now overdue.
             self._settle(server)
 
     def _settle(self, server: ApiServer) -> None:
         """Wait until nothing has been written for a moment and no write is pending."""
         end, quiet, last = time.monotonic() + _SETTLE_MAX, 0, -1
-        while quiet < _QUIET_LOOKS and time.monotonic() < end:
-            time.sleep(_LOOK)
+        while quiet < _QUIET_POLLS and time.monotonic() < end:
+            time.sleep(_POLL_SECONDS)
             revision = server.store.revision()
-            calm = revision == last and self.run(_until_next_timer()) > _SOON
+            calm = revision == last and self.run(_until_next_timer()) > _PENDING_TIMER_SECONDS
             quiet, last = (quiet + 1 if calm else 0), revision
 
     def _running(self) -> tuple[ApiServer, asyncio.AbstractEventLoop]:
@@ -207,7 +212,7 @@ class Cluster:
         host_certificates.ensure_front_proxy(config.paths.pki, authority, key)
         return config
 
-    def _begin(self, config: Config) -> None:
+    def _start_loop(self, config: Config) -> None:
         """Start the loop of controllers and nodes. The controllers catch up on their own."""
         self._stop = asyncio.Event()
         self._loop = loop = _Loop()
@@ -226,7 +231,7 @@ class Cluster:
         self._thread = threading.Thread(target=work, name="knarr-cluster", daemon=True)
         self._thread.start()
 
-    def _end(self) -> None:
+    def _stop_loop(self) -> None:
         if self._loop is None or self._thread is None:
             return
         if self._nodes is not None:
@@ -246,7 +251,7 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 async def _until_next_timer() -> float:
-    """Seconds; infinite if there is no timer."""
+    """The seconds until the loop's next timer; infinite if there is none."""
     loop = asyncio.get_running_loop()
     timers: list[asyncio.TimerHandle] = getattr(loop, "_scheduled", [])
     return min((timer.when() for timer in timers if not timer.cancelled()), default=float("inf")) - loop.time()
@@ -260,7 +265,7 @@ def _await_untainted(server: ApiServer, name: str) -> None:
             return
         if time.monotonic() > end:
             raise TimeoutError(f"node {name} still has the taint {_NOT_READY} after {_UNTAINT_SECONDS_MAX} s")
-        time.sleep(_LOOK)
+        time.sleep(_POLL_SECONDS)
 
 
 def ensure_account(server: ApiServer) -> None:
@@ -271,9 +276,9 @@ def ensure_account(server: ApiServer) -> None:
 
 
 @contextlib.contextmanager
-def in_memory() -> Any:
+def temporary_folder() -> Any:
     """A folder that is deleted at the end, even if this process is killed."""
-    place = _MEMORY if os.access(_MEMORY, os.W_OK) else None
+    place = _TMPFS if os.access(_TMPFS, os.W_OK) else None
     folder = tempfile.mkdtemp(prefix="knarr-", dir=place)
     # It reads until the other end of the pipe is closed. The kernel closes it whichever way a process ends.
     watcher = subprocess.Popen(

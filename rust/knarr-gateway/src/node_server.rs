@@ -23,17 +23,16 @@ use tokio::sync::watch;
 use x509_parser::time::ASN1Time;
 
 use crate::authn::revocation::Revocations;
-use crate::body::{BodyError, ReplyBody};
-use crate::clients::host;
 use crate::cold::{ColdReply, ColdRequest};
-use crate::listen::{self, Peer, PeerCertificate};
-use crate::log;
+use crate::conn::listen::{self, Peer, PeerCertificate};
+use crate::conn::tls::ServerTls;
+use crate::limits::clients::host;
+use crate::limits::shares::Shares;
 use crate::query::{self, Query};
-use crate::reply::{self, Reply, reply, text};
-use crate::shares::Shares;
-use crate::stream::StreamReader;
-use crate::tls::ServerTls;
-use crate::upgrade::{self, splice};
+use crate::wire::body::{BodyError, ReplyBody};
+use crate::wire::reply::{self, Reply, reply, text};
+use crate::wire::stream::StreamReader;
+use crate::wire::upgrade::{self, splice};
 
 /// Maximum size of a request body; no path needs a large one.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -44,8 +43,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_GRACE: Duration = Duration::from_secs(1);
 /// The timeout for connecting to a CRI streaming server, which is on this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Requests that the handler has not answered yet, except those of masters and nodes: of all clients, and of one.
-/// Anybody can send a token, and checking it takes a request of the node to the API.
+/// The limits of requests in progress, in total and per client. Masters and nodes are exempt. Anybody can send a token,
+/// and checking it costs an API request.
 const CALLS_MAX: u32 = 64;
 const CLIENT_CALLS_MAX: u32 = 4;
 
@@ -137,7 +136,7 @@ impl NodeServer {
                 None => text(400, "Upgrade request required"),
             },
             Err(error) => {
-                log::line("error", "node handler failed", &[("path", &path), ("error", &error)]);
+                tracing::error!(%path, %error, "node handler failed");
                 text(500, "Internal Server Error\n")
             }
         }

@@ -22,30 +22,29 @@ use knarr_base::User;
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 use knarr_store::KeySpace;
 
-use crate::account::{Account, in_turns};
 use crate::aggregator::proxy::Proxied;
 use crate::audit::{self, Arrival, Trail, Verdict};
 use crate::authn::impersonate::impersonate;
-use crate::body::{ReplyBody, WatchBody};
-use crate::clients::{self, Client};
 use crate::cold::ColdRequest;
-use crate::duration;
+use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
 use crate::health;
 use crate::leadership;
-use crate::listen::{Peer, PeerCertificate};
-use crate::log;
-use crate::messages;
+use crate::limits::account::{Account, in_turns};
+use crate::limits::clients::{self, Client};
+use crate::limits::offload;
+use crate::limits::stream_usage;
 use crate::metrics::Labels;
-use crate::negotiate;
-use crate::offload;
 use crate::proxy;
-use crate::reply::{self, AUDIT_ID, Reply, reply};
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::route::{self, Route};
-use crate::stream_usage;
-use crate::upgrade;
-use crate::upload::Upload;
+use crate::wire::body::{ReplyBody, WatchBody};
+use crate::wire::negotiate;
+use crate::wire::reply::{self, AUDIT_ID, Reply, reply};
+use crate::wire::timeout;
+use crate::wire::upgrade;
+use crate::wire::upload::Upload;
+use crate::wire::websocket_body;
 
 /// How long a request waits for a leader.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(4);
@@ -60,15 +59,15 @@ struct Call<'a> {
     parts: &'a Parts,
     info: &'a RequestInfo<'a>,
     user: Arc<User>,
-    /// None: this process itself.
+    /// None for a request from this process.
     peer: Option<&'a Peer>,
-    /// None: it has no limits.
+    /// None if the user is exempt from limits.
     client: Option<Arc<Client>>,
 }
 
 impl Call<'_> {
     fn mutates(&self) -> bool {
-        !matches!(*self.parts.method.as_str().as_bytes(), [b'G' | b'H' | b'O', ..])
+        !matches!(self.parts.method, Method::GET | Method::HEAD | Method::OPTIONS)
     }
 }
 
@@ -282,7 +281,7 @@ impl Gateway {
         let long_running = info.verb == "watch"
             || info.path == leadership::PATH
             || info.resource.as_ref().is_some_and(route::is_proxied);
-        let limit = match duration::timeout(&call.info.query) {
+        let limit = match timeout::timeout(&call.info.query) {
             // Only until the stream starts; it waits only for the store and the node.
             _ if long_running => Duration::MAX,
             // Zero, and values above the limit, mean the default.
@@ -380,7 +379,7 @@ impl Gateway {
                     if call.info.verb != "watch" {
                         return reply;
                     }
-                    return messages::watch(&call.parts.headers, upgrade, reply);
+                    return websocket_body::watch(&call.parts.headers, upgrade, reply);
                 }
                 Route::Node => {
                     if let Err(denied) = Box::pin(self.authorize_session(&call.user, call.info)).await {
@@ -575,7 +574,7 @@ impl Gateway {
         match response {
             Ok(response) => response.into_reply(),
             Err(error) => {
-                log::line("error", "cold route failed", &[("path", &call.info.path), ("error", &error)]);
+                tracing::error!(path = %call.info.path, %error, "cold route failed");
                 reply::status(&Status::internal("the handler of this path failed; check the server's log"))
             }
         }

@@ -3,15 +3,14 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
-mod support;
-
 use std::time::Duration;
 
 use http::Response;
 use hyper::body::Incoming;
 use knarr_gateway::flow::FlowLimits;
-use support::{Client, World, next_piece, text};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use crate::support::{Client, World, next_piece, text};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -40,7 +39,7 @@ fn user(world: &World, name: &str) -> Client {
 }
 
 /// Repeats a request until it gets this code, because the server notices a closed or stalled request a little later.
-async fn until(code: u16, request: impl AsyncFn() -> Response<Incoming>) -> Response<Incoming> {
+pub async fn until(code: u16, request: impl AsyncFn() -> Response<Incoming>) -> Response<Incoming> {
     for _ in 0..3_000 {
         let response = request().await;
         if response.status() == code {
@@ -128,6 +127,17 @@ async fn the_rate_of_a_client_is_limited() {
         assert_eq!(world.admin().ask("GET", MAPS, &[], "").await.0, 200);
     }
     until(200, async || busy.response("GET", MAPS, &[], "").await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_service_accounts_do_not_raise_the_rate_of_a_namespace() {
+    let (world, _, other) = world(FlowLimits { rate: 1, burst: 1, ..FlowLimits::default() }).await;
+    service_accounts(&world).await;
+    let count = std::cell::Cell::new(0);
+    let new_client = || user(&world, &format!("system:serviceaccount:team:a{}", count.replace(count.get() + 1)));
+    let rejected = until(429, async || new_client().response("GET", MAPS, &[], "").await).await;
+    assert_rejected(rejected, "2 requests per second for one user").await;
+    assert_eq!(other.ask("GET", MAPS, &[], "").await.0, 200);
 }
 
 /// Starts a request whose body never arrives. The server asks for the body once it has counted the request.

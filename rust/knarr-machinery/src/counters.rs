@@ -13,9 +13,9 @@ use knarr_store::{Cmp, Compare, KeySpace, Op, Record, Txn};
 use knarr_value::{Value, stored};
 
 use crate::encode::object;
-use crate::lapsed::Lapsed;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
+use crate::released_usage::Lapsed;
 use crate::status::Status;
 use crate::write::allocate::key_of;
 use crate::write::commit::{Extra, Reads};
@@ -98,7 +98,7 @@ fn creation<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> Adm
     }
 }
 
-/// What terminating pods no longer use of the counters that an object shows.
+/// Returns how much of an object's counters terminating pods have released.
 fn lapsed(machinery: &Machinery, teller: &KindEntry, key: &Bytes, object: &Arc<Value>) -> Result<Lapsed, Status> {
     let registry = machinery.registry();
     let Some(pods) = registry.stored("", "pods") else { return Ok(Lapsed::default()) };

@@ -8,47 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_base::Instant;
-use knarr_value::{Str, Value};
+use knarr_value::Str;
 
-use crate::pod::{Pod, controller};
+use crate::pod::Pod;
+use crate::pod::gang::Gang;
 use crate::queue::Key;
 
-/// The label that names a pod's group, in its namespace.
-pub const GROUP: &str = "scheduling.x-k8s.io/pod-group";
-/// The annotation with the number of pods that must get nodes together.
-pub const MIN_AVAILABLE: &str = "scheduling.x-k8s.io/min-available";
-/// The annotation with the time that a group may hold nodes without being complete.
-pub const TIMEOUT: &str = "scheduling.x-k8s.io/schedule-timeout-seconds";
-
 const SECOND: u64 = 1_000_000_000;
-/// The time for groups without the annotation. Waiting pods are tried again at least once meanwhile.
-const TIMEOUT_DEFAULT_SECONDS: u64 = 300;
 /// The pause between two gangs that give their nodes back. By default, pods have 30 s to end, and others are tried again
 /// 10 s later at most, so the second gang may become complete with the nodes of the first.
 const PAUSE: u64 = 60 * SECOND;
-
-/// The group of a pod.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Gang {
-    pub group: Str,
-    /// None: the annotation is missing or not a positive number.
-    pub min: Option<usize>,
-    pub timeout_seconds: u64,
-    /// The uid of the Job or the like that the pod belongs to; empty if none.
-    pub controller: Str,
-}
-
-impl Gang {
-    pub fn of(object: &Value) -> Option<Gang> {
-        let group = object.str_at(&["metadata", "labels", GROUP]);
-        let annotation = |name: &str| object.str_at(&["metadata", "annotations", name]);
-        let min = annotation(MIN_AVAILABLE).parse().ok().filter(|min| *min > 0);
-        let timeout = annotation(TIMEOUT).parse().ok().filter(|seconds| *seconds > 0);
-        let timeout_seconds = timeout.unwrap_or(TIMEOUT_DEFAULT_SECONDS);
-        let controller = Str::from(controller(object).map_or("", |owner| owner.str_at(&["uid"])));
-        (!group.is_empty()).then(|| Gang { group: Str::from(group), min, timeout_seconds, controller })
-    }
-}
 
 /// Namespace and group.
 pub type Name = (Str, Str);
@@ -109,7 +78,7 @@ pub struct Gangs {
     deadlines: BTreeSet<(Instant, Name)>,
 }
 
-/// The gang of a pod that counts.
+/// Returns the pod's gang, unless the pod has failed or is being deleted.
 fn gang_of(pod: &Pod) -> Option<(Name, &Gang)> {
     let gang = pod.gang.as_ref().filter(|_| !pod.deleting && (!pod.ended || pod.succeeded))?;
     Some(((pod.namespace.clone(), gang.group.clone()), gang))
@@ -156,7 +125,7 @@ impl Gangs {
         self.by_name.get(name).map_or(0, Members::succeeded)
     }
 
-    /// The gang holds nodes, but is not complete. anew: the members have just got them.
+    /// Starts the timeout of an incomplete gang that holds nodes. `anew` restarts a running one.
     pub fn start(&mut self, name: &Name, gang: &Gang, now: Instant, anew: bool) {
         let Some(members) = self.by_name.get_mut(name).filter(|members| anew || members.until.is_none()) else {
             return;
@@ -181,7 +150,7 @@ impl Gangs {
         Some(name)
     }
 
-    /// A gang has given its nodes back, so others may become complete: they get more time.
+    /// Gives the other gangs more time after one has released its nodes.
     pub fn pause(&mut self, now: Instant) {
         let later = Instant(now.0.saturating_add(PAUSE));
         while let Some((until, name)) = self.deadlines.first().filter(|(until, _)| *until < later).cloned() {

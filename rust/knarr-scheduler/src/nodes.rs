@@ -14,23 +14,29 @@ use std::collections::BTreeMap;
 
 use fixedbitset::FixedBitSet;
 use knarr_pod::resources::amount;
-use knarr_pod::{HostPort, Resources, Taint, labels_of, taints_of};
+use knarr_pod::{Resources, Taint, Term, labels_of, taints_of};
 use knarr_value::{Str, Value};
 
 use crate::HashMap;
 use crate::images::Images;
-use crate::plugins::volume_restrictions::Disk;
+use crate::multiset::{self, Multiset};
+pub use crate::ordinal::Ordinal;
 use crate::pod::Demands;
+use crate::pod::disks::Disk;
 use crate::queue::Key;
-use crate::volumes::Host;
 
-/// A node's index in every column.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Ordinal(pub u32);
+/// A node, as far as volumes depend on it.
+#[derive(Clone, Copy, Debug)]
+pub struct Host<'a> {
+    pub name: &'a Str,
+    /// Sorted by key.
+    pub labels: &'a [(Str, Str)],
+}
 
-impl Ordinal {
-    pub fn index(self) -> usize {
-        self.0 as usize
+impl Host<'_> {
+    /// Whether the node matches one of the terms. None: every node does.
+    pub fn matches(&self, terms: Option<&[Term]>) -> bool {
+        terms.is_none_or(|terms| terms.iter().any(|term| term.matches(self.name, self.labels)))
     }
 }
 
@@ -62,11 +68,12 @@ pub struct Nodes {
     pub stamp: Vec<u32>,
     /// The pods that are counted there, with their priorities.
     pub residents: Vec<Vec<(i64, Key)>>,
-    pub ports: Vec<Vec<HostPort>>,
+    /// The host ports in use: number, protocol and address.
+    pub ports: Vec<Multiset<(i64, Str, Str)>>,
     pub scalar: Vec<Vec<(Str, i64)>>,
     pub used_scalar: Vec<BTreeMap<Str, i64>>,
     /// The disks that its pods mount without a claim.
-    pub disks: Vec<Vec<Disk>>,
+    pub disks: Vec<Multiset<Disk>>,
     pub images: Images,
     by_name: HashMap<Str, Ordinal>,
     holes: Vec<Ordinal>,
@@ -129,13 +136,11 @@ impl Nodes {
         moved || loads_changed
     }
 
-    /// No more pods are placed there.
     pub fn cordon(&mut self, at: Ordinal) {
         self.unschedulable[at.index()] = true;
         self.changed(at);
     }
 
-    /// Forget a node.
     pub fn remove(&mut self, name: &str) {
         let Some(at) = self.by_name.remove(name) else { return };
         let i = at.index();
@@ -175,20 +180,20 @@ impl Nodes {
                 row.remove(name);
             }
         }
-        take(&mut self.ports[i], &demands.ports, sign);
-        take(&mut self.disks[i], &demands.disks, sign);
+        for port in &demands.ports {
+            multiset::add(&mut self.ports[i], &(port.port, port.protocol.clone(), port.address.clone()), sign);
+        }
+        demands.disks.iter().for_each(|disk| multiset::add(&mut self.disks[i], disk, sign));
     }
 
     fn touch(&mut self, i: usize) {
         self.stamp[i] = self.stamp[i].wrapping_add(1).max(1);
     }
 
-    /// Count a pod on this node from now on.
     pub fn settle(&mut self, at: Ordinal, priority: i64, key: &Key) {
         self.residents[at.index()].push((priority, key.clone()));
     }
 
-    /// Stop counting a pod on this node.
     pub fn leave(&mut self, at: Ordinal, key: &Key) {
         let residents = &mut self.residents[at.index()];
         if let Some(found) = residents.iter().position(|(_, each)| each == key) {
@@ -248,10 +253,10 @@ impl Nodes {
                 }
                 self.stamp.push(0);
                 self.residents.push(Vec::new());
-                self.ports.push(Vec::new());
+                self.ports.push(Multiset::new());
                 self.scalar.push(Vec::new());
                 self.used_scalar.push(BTreeMap::new());
-                self.disks.push(Vec::new());
+                self.disks.push(Multiset::new());
                 at
             }
         };
@@ -259,16 +264,5 @@ impl Nodes {
         self.name[at.index()] = Str::from(name);
         self.by_name.insert(Str::from(name), at);
         at
-    }
-}
-
-/// Adds a pod's ports or disks to those in use (`sign` 1), or removes them.
-fn take<T: Clone + PartialEq>(taken: &mut Vec<T>, by_pod: &[T], sign: i64) {
-    for one in by_pod {
-        if sign > 0 {
-            taken.push(one.clone());
-        } else if let Some(found) = taken.iter().position(|each| each == one) {
-            taken.swap_remove(found);
-        }
     }
 }

@@ -1,5 +1,10 @@
 //! The data that the scheduler keeps for a pod: the requirements that define its class, and its node.
 
+pub mod affinity;
+pub mod disks;
+pub mod gang;
+pub mod spread;
+
 use std::sync::Arc;
 
 use knarr_pod::resources::{DEFAULT_MEMORY, DEFAULT_MILLI_CPU, pod_requests};
@@ -7,13 +12,17 @@ use knarr_pod::{HostPort, Placement, Resources, Term, host_ports, labels_of};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
-use crate::gang::Gang;
-use crate::opinion::Opinion;
-use crate::plugins::volume_restrictions::{Disk, disks};
-use crate::plugins::{image_locality, inter_pod_affinity, pod_topology_spread};
-use crate::relations::{FamilyId, Ties};
-use crate::tally::Among;
-use crate::volumes::Reach;
+use crate::HashSet;
+use crate::plugin_result::Opinion;
+use affinity::Carried;
+use disks::{Disk, disks};
+use gang::Gang;
+use spread::{Among, Constraint};
+
+pub type FamilyId = usize;
+
+/// The most affinity terms, spread constraints and disks of one pod. Each is compared with all others.
+pub const LIST_MAX: usize = 100;
 
 /// The condition of a pod that is about to be deleted, and its reason if the scheduler evicted it.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
@@ -37,6 +46,26 @@ pub struct Demands {
     pub zones: Vec<(Str, Vec<Str>)>,
     /// It claims devices.
     pub devices: bool,
+}
+
+/// The nodes that can access the volume of a bound claim.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Reach {
+    /// Those that match a term.
+    Terms(Vec<Term>),
+    /// None, because the volume does not exist.
+    Missing,
+}
+
+/// The part of a pod's spec that is about other pods.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Ties {
+    pub terms: Vec<Carried>,
+    pub spread: Vec<Constraint>,
+    /// The nodes that the pod selects, for constraints that it has by default.
+    pub among: Among,
+    /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
+    pub owner: Option<(Str, Str)>,
 }
 
 /// A PersistentVolumeClaim of a pod, in its namespace.
@@ -71,6 +100,8 @@ pub struct Pod {
     pub started: i64,
     /// It has scheduling gates: it is not scheduled until they are removed.
     pub gated: bool,
+    /// Names a list with more than [`LIST_MAX`] items. The list is read only in part, and the pod is not scheduled.
+    pub overlong_list: Option<&'static str>,
     pub labels: Arc<Vec<(Str, Str)>>,
     /// The claims of its volumes, each of them once.
     pub claims: Vec<PodClaim>,
@@ -82,7 +113,7 @@ pub struct Pod {
     pub gang: Option<Gang>,
     /// A DaemonSet controls it.
     pub of_daemon_set: bool,
-    /// What plugins outside of this crate say about it.
+    /// The results of external plugins.
     pub opinions: Option<Arc<[Opinion]>>,
     /// The pods that have the same relations to others. The scheduler sets it.
     pub family: FamilyId,
@@ -98,6 +129,12 @@ impl Pod {
         let deleting = object.path(&["metadata", "deletionTimestamp"]).is_some();
         let labels = labels_of(object.path(&["metadata", "labels"]));
         let ties = ties(object, spec, &labels);
+        let demands = demands(spec);
+        let lengths = [
+            ("pod affinity terms", ties.terms.len()),
+            ("topology spread constraints", ties.spread.len()),
+            ("disks without a claim", demands.disks.len()),
+        ];
         Pod {
             namespace: text(&["metadata", "namespace"]),
             name: text(&["metadata", "name"]),
@@ -115,9 +152,10 @@ impl Pod {
             gated: !list(spec, "schedulingGates").is_empty(),
             labels: Arc::new(labels),
             claims: claims(object.str_at(&["metadata", "name"]), spec),
-            demands: Arc::new(demands(spec)),
+            demands: Arc::new(demands),
+            overlong_list: lengths.into_iter().find(|(_, length)| *length > LIST_MAX).map(|(list, _)| list),
             ties: Arc::new(ties),
-            images: Arc::new(image_locality::images(spec)),
+            images: Arc::new(images(spec)),
             gang: Gang::of(object),
             of_daemon_set: controller(object).is_some_and(|owner| owner.str_at(&["kind"]) == "DaemonSet"),
             opinions: None,
@@ -125,7 +163,7 @@ impl Pod {
         }
     }
 
-    /// A pod like this one with a number, which requests other amounts in total: cpu in millicores, memory in bytes.
+    /// Returns a copy with a numbered name and other total requests.
     #[must_use]
     pub fn numbered(&self, number: usize, milli_cpu: i64, memory: i64) -> Pod {
         let requests = Resources { milli_cpu, memory, ..self.demands.requests.clone() };
@@ -147,9 +185,9 @@ fn ties(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> Ties {
     };
     let owner = controller(object).filter(spreads);
     Ties {
-        terms: inter_pod_affinity::terms(spec, object.str_at(&["metadata", "namespace"])),
-        spread: pod_topology_spread::constraints(spec, labels),
-        among: Among { selected: pod_topology_spread::selected(spec), ..Among::default() },
+        terms: affinity::terms(spec, object.str_at(&["metadata", "namespace"])),
+        spread: spread::constraints(spec, labels),
+        among: Among { selected: spread::selected(spec), ..Among::default() },
         owner: owner.map(|owner| (Str::from(owner.str_at(&["kind"])), Str::from(owner.str_at(&["name"])))),
     }
 }
@@ -170,13 +208,8 @@ fn claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
             .map(|_| PodClaim { name: Str::from(format!("{pod}-{}", volume.str_at(&["name"]))), ephemeral: true }),
         name => Some(PodClaim { name: Str::from(name), ephemeral: false }),
     };
-    let mut claims: Vec<PodClaim> = Vec::new();
-    for claim in list(spec, "volumes").iter().filter_map(claim) {
-        if claims.iter().all(|each| each.name != claim.name) {
-            claims.push(claim);
-        }
-    }
-    claims
+    let mut names = HashSet::default();
+    list(spec, "volumes").iter().filter_map(claim).filter(|claim| names.insert(claim.name.clone())).collect()
 }
 
 fn demands(spec: &Value) -> Demands {
@@ -191,7 +224,7 @@ fn demands(spec: &Value) -> Demands {
     Demands {
         requests: pod_requests(spec, (0, 0)),
         nonzero: (nonzero.milli_cpu, nonzero.memory),
-        // Pods are alike whichever nodes they are on.
+        // The node name is left out, so that pods on different nodes share a class.
         placement: Placement { node_name: Str::default(), ..Placement::of(spec) },
         preferred,
         ports: host_ports(spec),
@@ -204,4 +237,21 @@ fn demands(spec: &Value) -> Demands {
 
 pub(crate) fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
+}
+
+/// The images of all containers, with a tag.
+fn images(spec: &Value) -> Vec<Str> {
+    let containers = list(spec, "initContainers").iter().chain(list(spec, "containers"));
+    containers.map(|container| tagged(container.str_at(&["image"]))).collect()
+}
+
+fn tagged(image: &str) -> Str {
+    // A colon before the last slash belongs to the port of a registry.
+    let has_tag = image.rfind(':') > image.rfind('/');
+    if has_tag { Str::from(image) } else { Str::from(format!("{image}:latest")) }
+}
+
+/// The value of a label. labels: sorted by key.
+pub fn label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
+    labels.binary_search_by(|(each, _)| each.as_str().cmp(key)).ok().map(|at| labels[at].1.as_str())
 }

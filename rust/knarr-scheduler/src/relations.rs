@@ -13,33 +13,33 @@
 //! pod first needs them, and again after nodes or selectors have changed. The plugins InterPodAffinity and
 //! PodTopologySpread say which tallies a family needs.
 
+mod rules;
+
 use std::sync::Arc;
 
-use fixedbitset::FixedBitSet;
 use knarr_value::{LabelSelector, Str};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::plugins::inter_pod_affinity::{self, Carried, Role, Who};
-use crate::plugins::pod_topology_spread::{self, Constraint, Even};
-use crate::pod::Pod;
-use crate::profile::{Plugin, Profile};
+use crate::pod::affinity::{Carried, Role, Who};
+use crate::pod::spread::Among;
+use crate::pod::{FamilyId, Pod, Ties};
+use crate::profile::Profile;
 use crate::queue::Key;
-use crate::tally::{Among, Skew, Tally};
+use crate::tally::{Skew, Tally};
 use crate::topology::Column;
 use crate::{HashMap, HashSet};
 
-pub type FamilyId = usize;
 pub type TallyId = usize;
 type Labels = Vec<(Str, Str)>;
 
-/// Below this many tallies nobody looks for unused ones.
+/// Unused tallies are dropped only above this number.
 const TALLIES_MIN: usize = 1024;
 
 /// The pods that a tally counts.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Pods {
-    /// Those that all of these select.
-    Selected(Vec<Who>),
+    /// The pods that match all of these selectors.
+    Selected(Arc<[Who]>),
     /// Those of a namespace that the selector matches. Pods that are being deleted do not count.
     Living(Str, LabelSelector),
     /// Those with this term in their spec.
@@ -57,14 +57,33 @@ pub struct Definition {
     pub skew: Option<Skew>,
 }
 
+impl Definition {
+    /// Pods with this term, by the term's topology.
+    pub fn having(term: Carried) -> Self {
+        Definition::by(term.topology.clone(), Pods::Having(term))
+    }
+
+    pub fn by(topology: Str, pods: Pods) -> Self {
+        Definition { pods, topology, by_node: false, among: Among::default(), skew: None }
+    }
+}
+
+/// A soft constraint as part of a family's preferences.
+#[derive(Debug)]
+pub struct Even {
+    pub tally: TallyId,
+    pub max_skew: i64,
+    pub by_node: bool,
+}
+
 /// The tallies that decide which nodes a family's next pod may use.
 #[derive(Debug, Default)]
 pub struct Rules {
     /// Different for all rules that were ever made; 0 if there are none.
     pub serial: u64,
-    /// There must be pods in the node's domain. Empty for almost all pods, like the others.
+    /// The node's domain must contain matching pods.
     pub near: Vec<TallyId>,
-    /// If there are none anywhere, any node with the labels will do: the pod matches its own terms.
+    /// The pod matches its own terms, so it may go to any labelled node if no other pod matches.
     pub first: bool,
     /// There must be no pods that the pod's own terms exclude.
     pub apart: Vec<TallyId>,
@@ -79,7 +98,6 @@ impl Rules {
         self.near.iter().chain(&self.apart).chain(&self.unwelcome).chain(&self.spread).copied()
     }
 
-    /// Almost all pods may run anywhere.
     pub fn is_empty(&self) -> bool {
         self.tallies().next().is_none()
     }
@@ -134,23 +152,12 @@ struct Moment {
     owner: u64,
 }
 
-/// What relations depend on.
+/// The fields that the pods of a family have in common.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Identity {
     pub namespace: Str,
     pub labels: Arc<Labels>,
     pub ties: Arc<Ties>,
-}
-
-/// The part of a pod's spec that is about other pods.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Ties {
-    pub terms: Vec<Carried>,
-    pub spread: Vec<Constraint>,
-    /// The nodes that the pod selects, for constraints that it has by default.
-    pub among: Among,
-    /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
-    pub owner: Option<(Str, Str)>,
 }
 
 /// The families, tallies and terms of one namespace, or those that concern several.
@@ -173,29 +180,6 @@ struct Counted {
     tally: Tally,
     definition: Arc<Definition>,
     families: HashSet<FamilyId>,
-}
-
-/// The arguments of the two plugins.
-#[derive(Clone, Debug)]
-pub struct Settings {
-    /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
-    pub hard_affinity_weight: i64,
-    /// Pods without preferences ignore those of others (`ignorePreferredTermsOfExistingPods`).
-    pub ignore_preferences_of_others: bool,
-    pub default_constraints: Vec<Constraint>,
-    /// The default constraints are kube-scheduler's own.
-    pub system_defaults: bool,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Settings {
-            hard_affinity_weight: 1,
-            ignore_preferences_of_others: false,
-            default_constraints: pod_topology_spread::system_defaults(),
-            system_defaults: true,
-        }
-    }
 }
 
 /// Families and tallies.
@@ -223,7 +207,7 @@ pub struct Relations {
 }
 
 impl Relations {
-    /// The family of a pod, which has one more member now.
+    /// Adds a pod to its family, and returns the family.
     pub fn join(&mut self, pod: &Pod) -> FamilyId {
         let (namespace, labels, ties) = (pod.namespace.clone(), pod.labels.clone(), pod.ties.clone());
         let identity = Identity { namespace, labels, ties };
@@ -258,7 +242,7 @@ impl Relations {
         id
     }
 
-    /// One pod of a family is gone. It is not counted any more.
+    /// Removes a pod from its family, and drops the family if it is empty.
     pub fn part(&mut self, id: FamilyId) {
         self.families[id].members -= 1;
         if self.families[id].members > 0 {
@@ -315,62 +299,12 @@ impl Relations {
         }
     }
 
-    /// What decides where the next pod of a family may go. All tallies are up to date.
-    pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
-        let moment = self.moment(id);
-        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
-        let known = self.families[id].rules.as_ref().filter(|(made, _)| is_current(made));
-        let rules = match known {
-            Some((_, rules)) => rules.clone(),
-            None => {
-                self.sweep();
-                let pod = self.families[id].pod.clone();
-                let mut rules = Rules::default();
-                if profile.has(Plugin::InterPodAffinity) {
-                    inter_pod_affinity::rules(self, &pod, &mut rules);
-                }
-                if profile.has(Plugin::PodTopologySpread) {
-                    pod_topology_spread::rules(self, &profile.settings, &pod, &mut rules);
-                }
-                self.made += 1;
-                rules.serial = if rules.is_empty() { 0 } else { self.made };
-                let rules = Arc::new(rules);
-                self.families[id].rules = Some(((self.moment(id), profile.clone()), rules.clone()));
-                rules
-            }
-        };
-        rules.tallies().for_each(|tally| self.refresh(nodes, tally));
-        rules
-    }
-
     fn moment(&self, id: FamilyId) -> Moment {
         let pod = &self.families[id].pod;
         let space = self.spaces.get(&pod.namespace);
         let owner = pod.ties.owner.as_ref().and_then(|(kind, name)| space?.selectors.get(kind)?.get(name));
         let services = space.map_or(0, |space| space.services);
         Moment { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
-    }
-
-    /// What decides which of the possible nodes is best. All tallies are up to date.
-    pub fn preferences(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Preferences> {
-        let moment = self.moment(id);
-        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
-        let known = self.families[id].preferences.as_ref().filter(|(made, _)| is_current(made));
-        let preferences = match known {
-            Some((_, preferences)) => preferences.clone(),
-            None => {
-                let pod = self.families[id].pod.clone();
-                let mut preferences = Preferences::default();
-                inter_pod_affinity::preferences(self, &profile.settings, &pod, &mut preferences);
-                pod_topology_spread::preferences(self, &profile.settings, &pod, &mut preferences);
-                let preferences = Arc::new(preferences);
-                self.families[id].preferences = Some(((self.moment(id), profile.clone()), preferences.clone()));
-                preferences
-            }
-        };
-        let even = preferences.even.iter().map(|even| even.tally);
-        even.chain(preferences.weighted.iter().map(|(_, tally)| *tally)).for_each(|tally| self.refresh(nodes, tally));
-        preferences
     }
 
     pub fn tally(&self, id: TallyId) -> (&Tally, &Column) {
@@ -410,7 +344,7 @@ impl Relations {
         id
     }
 
-    /// The tally counts the family from now on, if it is one of those that it is about.
+    /// Makes the tally count the family, if its definition matches.
     fn link(&mut self, family: FamilyId, id: TallyId) {
         let counted = &mut self.tallies[id];
         let pod = &self.families[family].pod;
@@ -472,23 +406,6 @@ impl Relations {
                 self.reset();
             }
         }
-    }
-
-    /// Whether the rules allow a node.
-    pub fn allow(&self, rules: &Rules, at: usize) -> bool {
-        inter_pod_affinity::lacks(self, rules, at).is_none() && pod_topology_spread::lacks(self, rules, at).is_none()
-    }
-
-    /// Whether the rules allow a node, or would without some of its pods.
-    pub fn may_allow(&self, rules: &Rules, at: usize) -> bool {
-        let lacks = pod_topology_spread::lacks(self, rules, at).or_else(|| inter_pod_affinity::lacks(self, rules, at));
-        lacks.is_none_or(|reason| reason.is_resolvable())
-    }
-
-    /// Removes the nodes that the rules exclude.
-    pub fn restrict(&self, rules: &Rules, nodes: &mut FixedBitSet) {
-        pod_topology_spread::restrict(self, rules, nodes);
-        inter_pod_affinity::restrict(self, rules, nodes);
     }
 
     /// A number that stays the same while no tally of the rules changes.

@@ -1,7 +1,7 @@
 //! The scheduling cycle: chooses a node for the next pod, or says why none fits.
 
-mod account;
 mod claims;
+mod explanation;
 mod fork;
 mod gang;
 mod place;
@@ -18,23 +18,22 @@ use crate::HashMap;
 use crate::budgets::Budgets;
 use crate::class::Classes;
 use crate::gang::Gangs;
+use crate::interner::Shared;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, Pod};
+use crate::pod::{Demands, LIST_MAX, Pod, Ties};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
-use crate::relations::Ties;
-use crate::shared::Shared;
 use crate::state::{Request, State};
 use crate::volumes::{Reservation, Volumes};
-pub use account::{Account, Seen};
 use claims::Binding;
+pub use explanation::{Account, Seen};
 use place::Scratch;
 use preempt::{Nomination, Room};
 
 /// How to schedule.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Each with another name. Pods that name none of them are counted, but not scheduled.
+    /// The profiles, with distinct names. Pods that name none of them are counted, but not scheduled.
     pub profiles: Vec<Profile>,
 }
 
@@ -100,10 +99,10 @@ pub enum Outcome {
 
 /// Nodes, pods and the queue. All methods are deterministic for the given changes, times and random numbers.
 pub struct Scheduler {
-    /// With the classes of their pods.
+    /// Each profile with the classes of its pods.
     profiles: Vec<(Arc<Profile>, Classes)>,
     state: State,
-    queue: Queue,
+    pub(crate) queue: Queue,
     pods: HashMap<Key, Entry>,
     demands: Shared<Demands>,
     labels: Shared<Vec<(Str, Str)>>,
@@ -112,7 +111,7 @@ pub struct Scheduler {
     budgets: Budgets,
     /// Pods without a node, for which resources are reserved on one.
     nominated: BTreeMap<Key, Nomination>,
-    /// Their priorities.
+    /// The nominated pods by priority.
     ranks: BTreeSet<(i64, Key)>,
     gangs: Gangs,
     /// Pods with a node whose claims are not bound yet.
@@ -264,8 +263,10 @@ impl Scheduler {
 
     /// The same for a pod that was read already.
     pub fn put(&mut self, mut pod: Pod) {
-        (pod.demands, pod.labels) = (self.demands.one(pod.demands), self.labels.one(pod.labels));
-        (pod.ties, pod.images) = (self.ties.one(pod.ties), self.images.one(pod.images));
+        pod.demands = self.demands.one(pod.demands);
+        pod.labels = self.labels.one(pod.labels);
+        pod.ties = self.ties.one(pod.ties);
+        pod.images = self.images.one(pod.images);
         pod.family = self.state.relations.join(&pod);
         let key = key_of(&pod.namespace, &pod.name);
         let before = self.pods.remove(&key);
@@ -276,7 +277,7 @@ impl Scheduler {
             (&before.demands, before.family, before.gated, &before.gang)
                 != (&now.demands, now.family, now.gated, &now.gang)
         });
-        // we have assigned it, but the object does not contain the binding yet
+        // The pod is assumed if it was assigned here, but its object has no binding yet.
         let assumed =
             same.filter(|before| before.pod.node.is_empty() && before.pod.demands == pod.demands && !pod.gated);
         let assumed = assumed.and_then(|before| before.placed_on.clone());
@@ -323,7 +324,6 @@ impl Scheduler {
         self.wake();
     }
 
-    /// A pod is gone.
     pub fn remove_pod(&mut self, namespace: &str, name: &str) {
         let key = key_of(namespace, name);
         self.queue.remove(&key);
@@ -346,7 +346,8 @@ impl Scheduler {
         if entry.pod.uid != assignment.uid || !entry.pod.node.is_empty() {
             return;
         }
-        let (pod, node) = (entry.pod.clone(), entry.placed_on.clone());
+        let pod = entry.pod.clone();
+        let node = entry.placed_on.clone();
         self.give_back(&key, now);
         if let Some(together) = binding.and_then(|binding| binding.together) {
             self.part(&together, now);
@@ -359,7 +360,8 @@ impl Scheduler {
     fn give_back(&mut self, key: &Key, now: Instant) {
         self.cancel_binding(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
-        let (pod, placed_on) = (entry.pod.clone(), entry.placed_on.take());
+        let pod = entry.pod.clone();
+        let placed_on = entry.placed_on.take();
         if let Some(node) = placed_on {
             self.uncount(&node, key, &pod);
             self.opened();
@@ -408,9 +410,11 @@ impl Scheduler {
                 continue;
             }
             self.state.profile = self.profiles[profile].0.clone();
-            let (own, lower) = (self.release(&key), self.lower(pod.priority));
+            let own = self.release(&key);
+            let lower = self.lower(pod.priority);
             self.load_reserved(&lower, -1);
-            let (first, plain) = (own.as_ref().and_then(|own| own.at), own.is_none() && lower.is_empty());
+            let first = own.as_ref().and_then(|own| own.at);
+            let plain = own.is_none() && lower.is_empty();
             let placed = match self.request_of(&pod) {
                 Ok(request) => {
                     let plain = plain && !request.is_special();
@@ -469,6 +473,9 @@ impl Scheduler {
     /// What the filters check for a pod. Errors: why no node is possible now.
     fn request_of(&mut self, pod: &Pod) -> Result<Request, String> {
         let State { profile, nodes, relations, volumes } = &mut self.state;
+        if let Some(list) = pod.overlong_list {
+            return Err(format!("0/{} nodes are available: the pod has more than {LIST_MAX} {list}.", nodes.len()));
+        }
         let mut request = Request {
             profile: self.profiles.iter().position(|(each, _)| Arc::ptr_eq(each, profile)).unwrap_or(0),
             family: pod.family,
@@ -485,11 +492,12 @@ impl Scheduler {
         let needs = needs.map_err(|why| format!("0/{} nodes are available: {why}.", nodes.len()))?;
         let demands = Demands { volumes: needs.reaches, zones: needs.zones, ..(*pod.demands).clone() };
         request.demands = Arc::new(demands);
-        (request.attaches, request.exclusive, request.unbound) = (needs.attaches, needs.exclusive, needs.unbound);
+        request.attaches = needs.attaches;
+        request.exclusive = needs.exclusive;
+        request.unbound = needs.unbound;
         Ok(request)
     }
 
-    /// The pod is on the node from now on.
     fn count(&mut self, node: &Str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.load(at, pod, 1);
@@ -499,7 +507,6 @@ impl Scheduler {
         }
     }
 
-    /// The pod is no longer on the node.
     fn uncount(&mut self, node: &str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.load(at, pod, -1);
@@ -526,7 +533,7 @@ impl Scheduler {
         self.queue.release_parked();
     }
 
-    /// Pods that wait for others may fit now.
+    /// Requeues the pods that waited for other pods to be placed.
     fn wake(&mut self) {
         let woken = std::mem::take(&mut self.state.relations.woken);
         woken.iter().for_each(|key| self.queue.release_one(key));

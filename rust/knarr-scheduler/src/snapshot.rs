@@ -45,7 +45,6 @@ pub struct Decisions {
     pub evicted: Vec<Assignment>,
 }
 
-/// There would be two pods with this name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Twice {
     pub namespace: Str,
@@ -60,7 +59,8 @@ impl Display for Twice {
 
 impl Snapshot {
     pub fn new(options: Options, seed: u64) -> Self {
-        let scheduler = Scheduler::new(options, Box::new(SeededRng::new(seed)));
+        let mut scheduler = Scheduler::new(options, Box::new(SeededRng::new(seed)));
+        scheduler.queue.is_fifo = true; // the caller chooses the order
         Snapshot { seed, scheduler, waiting: Vec::new(), origin: None, decided: Vec::new() }
     }
 
@@ -235,7 +235,7 @@ fn note(
     }
 }
 
-/// Returns whether there were any.
+/// Evicts the pods, and returns whether there were any.
 fn evict(
     scheduler: &mut Scheduler,
     position: &HashMap<(Str, Str), usize>,

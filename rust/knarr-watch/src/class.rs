@@ -17,10 +17,10 @@ use knarr_store::Record;
 use knarr_value::stored::StoredRef;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::changed::{ChangedFields, Comparison};
+use crate::changed_fields::{ChangedFields, Comparison};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
-use crate::matched::Matched;
+use crate::match_cache::Matched;
 use crate::occurrences::NAME;
 use crate::wheel::Place;
 
@@ -165,7 +165,7 @@ pub(crate) struct Class {
     /// Watchers that have read the whole log.
     caught_up: u32,
     home: Home,
-    /// Only for a class that is shared and not narrow.
+    /// Cached matches, kept only for a class that has several watchers and no index.
     pub matched: Option<Box<Matched>>,
 }
 

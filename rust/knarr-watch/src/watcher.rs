@@ -18,7 +18,7 @@ use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_store::Record;
 use knarr_value::{FieldSelector, LabelSelector, Str};
 
-use crate::changed::ChangedFields;
+use crate::changed_fields::ChangedFields;
 use crate::class::{Selection, Slot};
 use crate::convert::{Convert, Converting, Shown};
 use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
@@ -66,7 +66,7 @@ pub struct WatchSpec {
     pub timeout_seconds: u32,
 }
 
-/// A number for a user, to find the user's watches; others may have the same one.
+/// Hashes a user name, to find that user's watches. Collisions are possible.
 pub fn owner(user: &str) -> u32 {
     let mut hasher = DefaultHasher::new();
     user.hash(&mut hasher);

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import copy
 import os
 import signal
 import time
@@ -19,10 +20,10 @@ from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.host import mounts
 from knarr.agent.node.teardown import drain_and_remove
 from knarr.agent.runtime import Sandbox
-from knarr.agent.server.handlers import Upgrade, Whole
-from polling import until
+from knarr.agent.server.handlers import Response, Upgrade
 
-from .node import CIDR, NODE, TestNode
+from tests.cluster.agent.node import CIDR, NODE, TestNode
+from tests.support.polling import until
 
 SLEEP = {"command": ["sh", "-c", "trap 'exit 0' TERM; while :; do sleep 0.05; done"]}
 
@@ -285,8 +286,13 @@ async def test_a_crashed_agent_is_followed_by_one_that_adopts_its_containerd(con
     await crashed.__aexit__(None, None, None)
     await node.start_agent()
     assert Containerd(node.config).running() == process
-    await asyncio.sleep(0.3)
-    assert node.container("p")["restartCount"] == 0
+    # The status names a new generation once the new agent has synced the pod.
+    pod = copy.deepcopy(node.api.get("pods", "p"))
+    pod["metadata"]["generation"] = 2
+    pod["spec"]["activeDeadlineSeconds"] = 3600
+    node.api.put("pods", pod)
+    await node.api.until(lambda: node.status("p").get("observedGeneration") == 2)
+    assert node.container("p")["restartCount"] == 0 and "running" in node.container("p")["state"]
 
 
 async def test_the_node_is_told(node: TestNode) -> None:
@@ -323,14 +329,14 @@ async def test_the_node_server_answers(node: TestNode) -> None:
     assert isinstance(answer, Upgrade)
     for path, code in (("/healthz", 200), ("/pods", 200), ("/metrics", 200), ("/stats/summary", 200), ("/nope", 404)):
         answer = await handle("GET", path, {})
-        assert isinstance(answer, Whole) and answer.code == code, path
+        assert isinstance(answer, Response) and answer.code == code, path
     answer = await handle("GET", "/metrics/resource", {})
-    assert isinstance(answer, Whole) and b'container_memory_working_set_bytes{container="c0"' in answer.body
+    assert isinstance(answer, Response) and b'container_memory_working_set_bytes{container="c0"' in answer.body
     for path, code in (("/containerLogs/default/no/c0", 404), ("/containerLogs/default/p/no", 404)):
         answer = await handle("GET", path, {})
-        assert isinstance(answer, Whole) and answer.code == code
+        assert isinstance(answer, Response) and answer.code == code
     answer = await handle("GET", "/containerLogs/default/p/c0", {"tailLines": ["x"]})
-    assert isinstance(answer, Whole) and answer.code == 400
+    assert isinstance(answer, Response) and answer.code == 400
 
 
 @pytest.mark.parametrize("runtime", ["cri", "docker"])

@@ -1,5 +1,6 @@
 """Goal: a node tells CSI drivers what kubelet tells them, and undoes every step that may have happened. Method: a real
-API server with the volume controllers, and a gRPC server that records requests. tests/csi.sh has real drivers."""
+API server with the volume controllers, and a gRPC server that records requests. `tests/manual.sh csi` has real
+drivers."""
 
 from __future__ import annotations
 
@@ -40,7 +41,8 @@ from knarr.client.resources import (
 )
 from knarr.kits.tasks import TaskSet
 from knarr.kits.text.csi_names import attachment_name
-from polling import DEADLINE_SECONDS, until
+
+from tests.support.polling import DEADLINE_SECONDS, until
 
 NUMBERS = itertools.count()
 STAGE, PUBLISH, UNPUBLISH, UNSTAGE = (f"Node{step}Volume" for step in ("Stage", "Publish", "Unpublish", "Unstage"))
@@ -67,8 +69,8 @@ class Node:
 
     async def start_agent(self) -> None:
         self.csi, self._tasks = CsiManager(self.client, self.name, self.root, self.root / "pods"), TaskSet("node")
-        self.csi.seen(await self.client.get(NODES, self.name))
-        sink = ObjectSink(lambda _event, node, _before: self.csi.seen(node))
+        self.csi.on_update(await self.client.get(NODES, self.name))
+        sink = ObjectSink(lambda _event, node, _before: self.csi.on_update(node))
         watch = Informer(self.client, NODES, sink, field_selector=f"metadata.name={self.name}")
         for run in (watch.run, self.csi.run_registration, self.csi.run_reports):
             self._tasks.spawn(run())

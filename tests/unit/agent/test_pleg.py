@@ -23,10 +23,10 @@ class Worker:
         self.sandboxes: dict[str, Sandbox] = {}
         self.containers = {f"c-{uid}": container(uid, ContainerState.RUNNING)}
 
-    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
+    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         self.containers = dict(containers)
 
-    def saw_container(self, container: Container) -> None:
+    def on_container_change(self, container: Container) -> None:
         self.containers[container.id] = container
 
 
@@ -46,7 +46,7 @@ def test_ends_are_seen_while_new_pods_arrive() -> None:
             workers.setdefault(f"new-{container_id}", Worker("new"))
             return replace(container(container_id.removeprefix("c-"), ContainerState.EXITED), finished_at=1)
 
-    def orphan(uid: str, sandboxes: list[Sandbox]) -> None:
+    def orphan(uid: str) -> None:
         raise AssertionError(uid)
 
     pleg = Pleg(cast("Runtime", Ended()), "i", lambda: cast("Any", workers), orphan)

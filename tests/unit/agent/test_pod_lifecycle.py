@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.runtime import ContainerState, ExecResult, RuntimeCallError
-from polling import until
 
 from tests.cluster.agent.node import TestNode
+from tests.support.polling import until
 
 HOUR = 3600
 
@@ -157,7 +157,7 @@ async def test_a_container_in_an_unknown_state_is_stopped_before_the_next_one_st
     await node.until_ready("p")
     (worker,), (container,) = node.agent.workers.values(), await node.agent.runtime.containers()
     stops, created = SlowStops(node), spy(node, "create_container")
-    worker.saw_container(replace(container, state=ContainerState.UNKNOWN))
+    worker.on_container_change(replace(container, state=ContainerState.UNKNOWN))
     await until(lambda: stops.asked)
     assert created.await_count == 0
     stops.done.set()

@@ -43,7 +43,7 @@ async def test_the_node_is_not_ready_while_a_critical_task_fails(node: TestNode,
 @pytest.mark.parametrize(
     ("function", "task"),
     [
-        ("agent.admit", "pod/default/p/admission"),
+        ("pods.manager.admit", "pod/default/p/admission"),
         ("pods.step.step", "pod/default/p"),
         ("pods.container_start.ContainerStarter.start", "pod/default/p"),
         ("volumes.PodVolumes.setup", "pod/default/p"),
@@ -91,7 +91,7 @@ async def test_an_image_that_cannot_be_removed_does_not_stop_eviction(
         assert node.agent is not None
         node.run("p", {})
         await node.until_ready("p")
-        monkeypatch.setattr("knarr.agent.images.garbage_collection.chosen", lambda *_: [Image("held")])
+        monkeypatch.setattr("knarr.agent.images.garbage_collection.select_images", lambda *_: [Image("held")])
         monkeypatch.setattr(node.agent.runtime, "remove_image", AsyncMock(side_effect=RuntimeCallError("in use")))
-        await node.agent.keeper.look()
+        await node.agent.keeper.check()
         await node.api.until(lambda: node.status("p").get("reason") == "Evicted")

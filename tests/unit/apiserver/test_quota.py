@@ -14,7 +14,8 @@ from knarr.apiserver.local import Local
 from knarr.apiserver.quota import MasterQuota
 from knarr.errors import StatusError
 from knarr.testing.cluster import Cluster
-from polling import eventually
+
+from tests.support.polling import eventually
 
 MIB = 1 << 20
 QUOTA, STEP = 16 * MIB, 4 * MIB
@@ -33,8 +34,7 @@ class Store:
         self.request: Callable[..., Any] = local.request
 
     def set_quota(self, size: int) -> None:
-        self.server.quota.own = MasterQuota(size, "m1")
-        self.server.quota.reconcile()
+        self.server.quota.reconcile(MasterQuota(size, "m1"))
 
     def size(self, key: str = "used_bytes") -> int:
         return int(self.server.quota.describe()[key])

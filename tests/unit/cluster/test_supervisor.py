@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from knarr.agent import SHUTDOWN_SIGNAL
 from knarr.cli.verbs import status
-from knarr.cluster import lifecycle
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.pki import host_certificates
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.status import host_status
 from knarr.cluster.supervision import failures, supervisor, systemd
 from knarr.cluster.supervision.supervisor import Supervisor
 from knarr.cluster.waiting import wait_until
@@ -33,7 +33,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervi
     made.take_lock()
     made.start_in_order()
     while not made.announced:
-        made.turn()
+        made.poll_once()
     yield made
     made.stop()
 
@@ -42,7 +42,7 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Supervi
 def test_the_agent_stops_its_pods_only_at_shutdown_and_before_the_server_ends(
     running: Supervisor, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, shutdown: bool, signal: str
 ) -> None:
-    monkeypatch.setattr(systemd, "shutting_down", lambda: shutdown)
+    monkeypatch.setattr(systemd, "is_shutting_down", lambda: shutdown)
     running.stop()
     assert (tmp_path / "signals").read_text() == f"agent {signal}\ncontrollers TERM\nserver TERM\n"
     assert supervisor.SHUTDOWN_SIGNAL == SHUTDOWN_SIGNAL
@@ -58,7 +58,7 @@ def test_the_other_roles_start_with_the_server_but_continue_only_when_it_serves(
     made.take_lock()
     made.start_in_order()
     while not made.announced:
-        made.turn()
+        made.poll_once()
     made.stop()
     first, *others = (tmp_path / "order").read_text().split()
     assert (first, sorted(others)) == ("server", ["agent", "controllers"])
@@ -118,10 +118,10 @@ def test_status_reports_the_conditions_of_the_node(
     bodies = {"/readyz": b"ok", "/api/v1/nodes/n": json.dumps({"status": {"conditions": conditions}}).encode()}
     monkeypatch.setattr(admin_client, "probe", lambda _, path: (bodies.get(path, b"{}"), ""))
     host_certificates.ensure(running.config)
-    found = lifecycle.status(running.config)
-    problem = lifecycle.problem(found)
+    found = host_status.status(running.config)
+    problem = host_status.problem(found)
     assert (problem and problem.message) == expected
-    assert ("images: disk full" in status.text(found)) == (failing == "True")
+    assert ("images: disk full" in status.format_status(found)) == (failing == "True")
 
 
 def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
@@ -135,12 +135,12 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
     server = running.roles["server"]
     server.process.end(10)
     while server.restarts < 2:
-        running.turn()
-    problem = lifecycle.problem(lifecycle.status(running.config))
+        running.poll_once()
+    problem = host_status.problem(host_status.status(running.config))
     assert (problem.message, problem.hint) == ("server cannot start: it was removed", "join")
     (tmp_path / "broken").unlink()
     while not server.ready:
-        running.turn()
+        running.poll_once()
     assert failures.saved_refusals(running.config) == {}
 
 
@@ -155,7 +155,7 @@ def test_a_refusal_at_a_restart_is_saved_until_the_role_starts(
 )
 def test_a_crash_is_reported_without_its_backtrace(tmp_path: Path, trace: str) -> None:
     (tmp_path / "log").write_text(f"starting\nthe cause\n{trace}")
-    assert failures.last_words(tmp_path / "log") == "the cause"
+    assert failures.last_log_line(tmp_path / "log") == "the cause"
 
 
 def test_a_wait_that_gives_up_names_its_cause() -> None:

@@ -7,8 +7,9 @@ import shutil
 from pathlib import Path
 
 import pytest
-from clusters import run
 from knarr.cluster.supervision import systemd, systemd_unit
+
+from tests.support.clusters import run
 
 needs_analyze = pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="systemd-analyze is not installed")
 
@@ -35,7 +36,7 @@ def test_the_unit_of_another_directory_is_left_alone(
     monkeypatch: pytest.MonkeyPatch, directory: str, ours: bool
 ) -> None:
     shown = "{ path=/bin/knarr ; argv[]=/bin/knarr up --take-over --data-dir /srv/a b ; ignore_errors=no }"
-    monkeypatch.setattr(systemd, "available", lambda: True)
+    monkeypatch.setattr(systemd, "is_available", lambda: True)
     monkeypatch.setattr(systemd, "_systemctl", lambda *_: shown)
     assert (systemd.installed_unit(directory) is not None) == ours
 

@@ -19,9 +19,9 @@ from knarr.cluster.roles import node_key_follower
 from knarr.load import masters
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.network.node import NetworkConfig, NodeNetwork
-from polling import until
 
 from tests.cluster.agent.node import NODE, TestNode
+from tests.support.polling import until
 
 
 def network_of(directory: Path) -> NodeNetwork:
@@ -55,7 +55,7 @@ async def test_the_profile_has_the_watches_of_the_agent(tmp_path: Path, monkeypa
         await forever()
 
     monkeypatch.setattr(Informer, "run", record)
-    for module in ("node", "proxy", "reach", "enforcer"):
+    for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
     paths = [path.format(name=NODE) for path in (*AGENT_WATCHES, "/api/v1/pods?fieldSelector=spec.nodeName={name}")]
     expected = sorted((path.partition("?")[0], sorted(parse_qsl(path.partition("?")[2]))) for path in paths)
@@ -79,8 +79,9 @@ def test_no_part_of_the_agent_has_an_informer_that_the_comparison_lacks() -> Non
     package = Path(knarr.__file__).parent
     files = (file for part in ("agent", "network", "cluster") for file in (package / part).rglob("*.py"))
     assert {str(file.relative_to(package)) for file in files if "Informer(" in file.read_text()} == {
-        "agent/agent.py",
         "agent/images/sync.py",
+        "agent/node/status.py",
+        "agent/parts.py",
         "agent/pods/referenced_objects.py",  # only for pods that name ConfigMaps or Secrets
         "cluster/api/masters.py",
         "cluster/roles/node_key_follower.py",

@@ -9,6 +9,7 @@ Source: Kubernetes, pkg/kubelet/cm/node_container_manager_linux.go.
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cache
@@ -19,7 +20,7 @@ from knarr.kits.text.quantity import amount, milli, whole
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from .pressure import MEMORY, THRESHOLDS, binary, needed
+from .pressure import MEMORY, THRESHOLDS, format_bytes, needed
 
 PID_LIMITS = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max")
 HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
@@ -27,7 +28,7 @@ HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
 
 @dataclass(frozen=True)
 class Machine:
-    """Measurements of the machine: bytes and counts. memory_rss: anonymous memory."""
+    """Measurements of the machine, in bytes and counts."""
 
     cpus: int
     memory: int
@@ -36,13 +37,18 @@ class Machine:
     disk_available: int
     pids: int
     pids_max: int
-    memory_rss: int = 0
+    memory_rss: int = 0  # anonymous memory
+    memory_used: int = 0  # with the page cache
+    cpu_ns: int = 0  # the CPU time since the boot
+    measured_at: float = 0.0  # monotonic seconds
+    nano_cores: int = 0  # the CPU usage since the previous measurement
 
 
-def measure(folder: Path) -> Machine:
-    """folder: on the disk that holds the pods."""
+def measure(folder: Path, previous: Machine | None = None) -> Machine:
+    """Measure the machine, and the disk that contains `folder`."""
     meminfo = dict(line.split(":", 1) for line in Path("/proc/meminfo").read_text().splitlines())
     disk = os.statvfs(folder)
+    now, cpu_ns = time.monotonic(), read_cpu_ns()
     return Machine(
         cpus=os.cpu_count() or 1,
         memory=int(meminfo["MemTotal"].split()[0]) << 10,
@@ -52,14 +58,30 @@ def measure(folder: Path) -> Machine:
         pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
         pids_max=min(int(path.read_text()) for path in PID_LIMITS if path.exists()),
         memory_rss=int(meminfo["AnonPages"].split()[0]) << 10,
+        memory_used=(int(meminfo["MemTotal"].split()[0]) - int(meminfo["MemFree"].split()[0])) << 10,
+        cpu_ns=cpu_ns,
+        measured_at=now,
+        nano_cores=0 if previous is None else _nano_cores(previous, cpu_ns, now),
     )
+
+
+def _nano_cores(previous: Machine, cpu_ns: int, now: float) -> int:
+    seconds = now - previous.measured_at  # The kernel counts in ticks, which are too coarse for short intervals.
+    return int((cpu_ns - previous.cpu_ns) / seconds) if seconds >= 1 else previous.nano_cores
+
+
+def read_cpu_ns() -> int:
+    """Return the CPU time that the machine has used since its boot."""
+    with open("/proc/stat") as file:
+        user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, file.readline().split()[1:9])
+    return (user + nice + system + irq + softirq + steal) * 10**9 // os.sysconf("SC_CLK_TCK")
 
 
 @cache
 def huge_page_resources(directory: Path = HUGE_PAGES) -> tuple[str, ...]:
     """The resource names of the kernel's huge page sizes. They depend on the processor and the base page size."""
     sizes = (int(path.name.removeprefix("hugepages-").removesuffix("kB")) for path in directory.glob("hugepages-*kB"))
-    return tuple(sorted(f"hugepages-{binary(size << 10)}" for size in sizes))
+    return tuple(sorted(f"hugepages-{format_bytes(size << 10)}" for size in sizes))
 
 
 def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
@@ -81,13 +103,14 @@ def extended_changes(status: Mapping[str, Any]) -> dict[str, str | None]:
 
 
 def unreserved(machine: Machine, config: AgentConfig) -> dict[str, int]:
-    """Capacity less system_reserved, by resource: millicores, bytes and process ids."""
+    """Capacity less system_reserved, by resource: millicores, bytes and process ids. By default, a tenth of the
+    process ids is reserved."""
     reserved = config.system_reserved
     return {
         "cpu": machine.cpus * 1000 - milli(amount(reserved, "cpu")),
         "memory": machine.memory - whole(amount(reserved, "memory")),
         "ephemeral-storage": machine.disk - whole(amount(reserved, "ephemeral-storage")),
-        "pid": machine.pids_max - whole(amount(reserved, "pid")),
+        "pid": machine.pids_max - (whole(amount(reserved, "pid")) if "pid" in reserved else machine.pids_max // 10),
     }
 
 

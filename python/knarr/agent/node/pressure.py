@@ -7,7 +7,6 @@ pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -16,7 +15,7 @@ from knarr.kits.text.quantity import amount, quantity, whole
 from knarr.pods import Placement, qos_class
 
 from ..pods.observed import Rejection
-from ..pods.resources import pod_total
+from ..pods.resources import CRITICAL_PRIORITY, pod_total
 
 MEMORY, PIDS = "memory.available", "pid.available"
 POD_LIMIT, CONTAINER_LIMIT, EMPTY_DIR_LIMIT = "ephemeralpodfs.limit", "ephemeralcontainerfs.limit", "emptydirfs.limit"
@@ -31,8 +30,9 @@ THRESHOLDS: Final[Mapping[str, str]] = {
 MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE = "MemoryPressure", "DiskPressure", "PIDPressure"
 _CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
 _RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
-CRITICAL_PRIORITY = 2_000_000_000
 MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
+HOG_FRACTION, MODEST_FRACTION = 0.10, 0.05
+"""Fractions of a resource's capacity that a namespace uses beyond its requests; see `select_victims`."""
 TRANSITION_SECONDS = 300.0
 """How long a pressure is reported after it has ended."""
 
@@ -51,7 +51,7 @@ def needed(threshold: str, capacity: int) -> int:
     return whole(quantity(threshold))
 
 
-def met(thresholds: Mapping[str, str], seen: Mapping[str, Seen]) -> list[str]:
+def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Seen]) -> list[str]:
     """Signals below their thresholds. Memory comes first, because it is handled first."""
     found = [s for s, t in thresholds.items() if s in seen and seen[s].available < needed(t, seen[s].capacity)]
     return sorted(found, key=lambda signal: signal != MEMORY)
@@ -70,7 +70,7 @@ def is_critical(pod: Mapping[str, Any]) -> bool:
     return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 
-def refusal(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:
+def check_admission(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | None:
     """Why a node under pressure does not start this pod, or None."""
     if not pressures or is_critical(pod):
         return None
@@ -83,12 +83,12 @@ def refusal(pod: Mapping[str, Any], pressures: Sequence[str]) -> Rejection | Non
 
 @dataclass(frozen=True)
 class Usage:
-    """Usage of a running pod: memory and disk by container, disk of its volumes (all in bytes), number of processes."""
+    """The usage of a running pod."""
 
     pod: Mapping[str, Any]
-    memory: Mapping[str, int] = field(default_factory=dict)
-    disk: Mapping[str, int] = field(default_factory=dict)
-    volumes: int = 0
+    memory: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
+    disk: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
+    volumes: int = 0  # bytes on disk
     processes: int = 0
 
     @property
@@ -102,17 +102,12 @@ class Usage:
 
 def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     """The order of eviction: pods above their requests first, then lower priority, then the largest excess. Inodes
-    are not counted per pod: disk usage stands for them. Nobody requests process ids: a namespace that has most of
-    them counts as above its requests."""
-    pods = list(pods)
-    processes: Counter[str] = Counter()
-    for each in pods:
-        processes[each.namespace] += each.processes
+    are not counted per pod: disk usage stands for them."""
 
     def order(usage: Usage) -> tuple[bool, int, int]:
         priority = usage.pod["spec"].get("priority") or 0
         if signal == PIDS:
-            return processes[usage.namespace] <= processes.total() / 2, priority, -usage.processes
+            return False, priority, -usage.processes
         name = "memory" if signal == MEMORY else "ephemeral-storage"
         used = sum(usage.memory.values()) if signal == MEMORY else usage.total_disk
         over = used - pod_total(usage.pod["spec"], "requests")[name]
@@ -121,7 +116,17 @@ def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     return sorted(pods, key=order)
 
 
-def binary(value: int) -> str:
+def select_victims(ranked: Sequence[Usage], excess: Mapping[str, int], capacity: int) -> list[Usage]:
+    """If a namespace hogs the resource, put its pods first and leave out those of modest namespaces. They are spared
+    even if the hog has no pod to evict. `excess` is what each namespace uses beyond its requests."""
+    victims = [usage for usage in ranked if not is_critical(usage.pod)]
+    if max(excess.values(), default=0) < capacity * HOG_FRACTION:
+        return victims
+    large = (usage for usage in victims if excess.get(usage.namespace, 0) >= capacity * MODEST_FRACTION)
+    return sorted(large, key=lambda usage: -excess[usage.namespace])
+
+
+def format_bytes(value: int) -> str:
     """Bytes as a quantity: 100Mi."""
     for suffix in ("", "Ki", "Mi", "Gi", "Ti"):
         if value % 1024 or not value:
@@ -130,23 +135,24 @@ def binary(value: int) -> str:
     return f"{value}Pi"
 
 
-def message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen], usage: Usage) -> str:
+def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen], usage: Usage) -> str:
     """The message of an eviction."""
     name = resource(signal)
     available, capacity = seen[signal]
     text = f"The node was low on resource: {name}. "
-    text += f"Threshold quantity: {binary(needed(thresholds[signal], capacity))}, available: {binary(available)}. "
+    threshold = needed(thresholds[signal], capacity)
+    text += f"Threshold quantity: {format_bytes(threshold)}, available: {format_bytes(available)}. "
     used = {"memory": usage.memory, "ephemeral-storage": usage.disk}.get(name, {})
     for container in (*usage.pod["spec"]["containers"], *(usage.pod["spec"].get("initContainers") or ())):
         requests = (container.get("resources") or {}).get("requests") or {}
         if (has := used.get(container["name"], 0)) > whole(amount(requests, name)):
             asked = requests.get(name, "0")
-            text += f"Container {container['name']} was using {binary(has)}, request is {asked}, "
+            text += f"Container {container['name']} was using {format_bytes(has)}, request is {asked}, "
             text += f"has larger consumption of {name}. "
     return text
 
 
-def over_limit(usage: Usage) -> tuple[str, str] | None:
+def exceeded_limit(usage: Usage) -> tuple[str, str] | None:
     """The signal and the message for a pod that exceeds its ephemeral-storage limits."""
     limits = {
         c["name"]: c["resources"]["limits"]["ephemeral-storage"]
@@ -155,14 +161,17 @@ def over_limit(usage: Usage) -> tuple[str, str] | None:
     }
     total = pod_total(usage.pod["spec"], "limits")["ephemeral-storage"]
     if limits and len(limits) == len(usage.pod["spec"]["containers"]) and usage.total_disk > total:
-        return POD_LIMIT, f"Pod ephemeral local storage usage exceeds the total limit of containers {binary(total)}. "
+        return (
+            POD_LIMIT,
+            f"Pod ephemeral local storage usage exceeds the total limit of containers {format_bytes(total)}. ",
+        )
     for name, limit in limits.items():
         if 0 < whole(quantity(limit)) < usage.disk.get(name, 0):
             return CONTAINER_LIMIT, f'Container {name} exceeded its local ephemeral storage limit "{limit}". '
     return None
 
 
-def limits_disk(pod: Mapping[str, Any]) -> bool:
+def has_storage_limit(pod: Mapping[str, Any]) -> bool:
     """Whether a container has an ephemeral-storage limit."""
     return any(
         "ephemeral-storage" in ((c.get("resources") or {}).get("limits") or {}) for c in pod["spec"]["containers"]

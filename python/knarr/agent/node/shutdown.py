@@ -9,7 +9,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from ..pods.podspec import AGENT, POD_GRACE
+from ..pods.podspec import AGENT_LABEL, POD_GRACE
 from ..pods.worker import PodWorker
 from ..runtime import ContainerState, Runtime, RuntimeCallError
 from .pressure import is_critical
@@ -17,9 +17,9 @@ from .pressure import is_critical
 log = logging.getLogger(__name__)
 
 GRACE_SECONDS_MAX, CRITICAL_GRACE_SECONDS_MAX = 420, 90
-"""For the two rounds. With their margins they fit into the ten minutes that the supervisor waits."""
+"""With their margins, both rounds fit into the ten minutes that the supervisor waits."""
 MARGIN_SECONDS = 20
-"""For the runtime to kill what is left and to release the pods' addresses."""
+"""The runtime gets this long to kill the remaining containers and release their addresses."""
 REPORT_SECONDS = 5.0
 
 
@@ -28,15 +28,15 @@ async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
     for critical, grace in ((False, GRACE_SECONDS_MAX), (True, CRITICAL_GRACE_SECONDS_MAX)):
         stops = {w.name: w.shut_down(grace) for w in workers() if is_critical(w.pod) == critical}
         await _wait("pods to stop", stops, grace + MARGIN_SECONDS)
-    await _wait("the API server to accept statuses", {w.name: w.reported() for w in workers()}, REPORT_SECONDS)
+    await _wait("the API server to accept statuses", {w.name: w.flush_status() for w in workers()}, REPORT_SECONDS)
 
 
 async def stop_containers(runtime: Runtime, instance: str) -> None:
-    """For an agent that has not yet read its pods: the containers know their grace periods, but not their hooks."""
+    """Stop containers without their hooks, for an agent that has not yet read its pods."""
     try:
-        containers = await runtime.containers({AGENT: instance})
+        containers = await runtime.containers({AGENT_LABEL: instance})
     except RuntimeCallError as error:
-        log.warning("could not list the containers to stop: error=%s", error)
+        log.warning("could not list the containers to stop", extra={"error": error})
         return
     stops = {
         c.id: runtime.stop_container(c.id, min(int(c.annotations.get(POD_GRACE, "30")), GRACE_SECONDS_MAX))
@@ -47,13 +47,13 @@ async def stop_containers(runtime: Runtime, instance: str) -> None:
 
 
 async def _wait(what: str, waits: Mapping[str, Awaitable[None]], seconds: float) -> None:
-    async def one(name: str, wait: Awaitable[None]) -> None:
+    async def wait_for_one(name: str, wait: Awaitable[None]) -> None:
         try:
             async with asyncio.timeout(seconds):
                 await wait
         except TimeoutError:
-            log.warning("gave up waiting for %s: name=%s seconds=%d", what, name, seconds)
+            log.warning("gave up waiting", extra={"for": what, "item": name, "seconds": seconds})
         except RuntimeCallError as error:
-            log.warning("gave up waiting for %s: name=%s error=%s", what, name, error)
+            log.warning("gave up waiting", extra={"for": what, "item": name, "error": error})
 
-    await asyncio.gather(*(one(name, wait) for name, wait in waits.items()))
+    await asyncio.gather(*(wait_for_one(name, wait) for name, wait in waits.items()))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import shutil
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 from knarr.kits import tree
@@ -16,7 +16,7 @@ from ..host import kubelet_directories, mounts
 from ..host.cgroups import Cgroups
 from ..images import registries
 from ..log_store.collector import collect_last_lines
-from ..pods.podspec import AGENT
+from ..pods.podspec import AGENT_LABEL
 from ..runtime import Runtime, RuntimeCallError, Sandbox
 from ..volumes.csi import records
 from . import leftovers
@@ -34,13 +34,13 @@ async def drain_and_remove(config: AgentConfig) -> None:
     directory. Raises AgentError if its containerd cannot be started to stop the remaining pods.
     """
     if config.real:
-        await (_docker(config) if config.runtime == "docker" else _sandboxes(config))
+        await (_remove_docker_pods(config) if config.runtime == "docker" else _remove_cri_pods(config))
         await asyncio.to_thread(leftovers.remove, config)
         await asyncio.to_thread(Cgroups.detect().remove_node, instance_id(config))
     await asyncio.to_thread(remove_folders, config)
 
 
-async def _sandboxes(config: AgentConfig) -> None:
+async def _remove_cri_pods(config: AgentConfig) -> None:
     from ..runtime.cri import CriRuntime
 
     own = None
@@ -53,8 +53,8 @@ async def _sandboxes(config: AgentConfig) -> None:
         config.cri_endpoint or (own.endpoint if own is not None else ""), partial(pods_on_disk, config)
     )
     try:
-        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
-        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
+        collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
+        sandboxes = await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)
         if own is not None:
             for sandbox in sandboxes:
                 own.remove_shim_socket(sandbox.id)
@@ -65,7 +65,7 @@ async def _sandboxes(config: AgentConfig) -> None:
             await asyncio.to_thread(own.end_shims)
 
 
-async def _docker(config: AgentConfig) -> None:
+async def _remove_docker_pods(config: AgentConfig) -> None:
     from ..daemons.docker import answering, runtime_of
 
     if not (config.data_dir / "agent").exists():
@@ -73,18 +73,18 @@ async def _docker(config: AgentConfig) -> None:
     await answering(config.docker_endpoint)
     runtime = runtime_of(config)
     try:
-        sandboxes = list(await runtime.sandboxes({AGENT: instance_id(config)}))
-        await end_sandboxes(runtime, sandboxes, partial(asyncio.to_thread, collect_last_lines, config))
+        collect_logs = partial(asyncio.to_thread, collect_last_lines, config)
+        await remove_sandboxes(runtime, {AGENT_LABEL: instance_id(config)}, collect_logs)
     finally:
         await runtime.close()
     await asyncio.to_thread(registries.remove_docker_certificates)
 
 
-async def end_sandboxes(
-    runtime: Runtime, sandboxes: list[Sandbox], collect_logs: Callable[[], Awaitable[None]]
-) -> None:
-    """Containers get SIGTERM and two seconds, then their logs are collected and everything is removed. Raises
-    RuntimeCallError if something could not be removed."""
+async def remove_sandboxes(
+    runtime: Runtime, labels: Mapping[str, str], collect_logs: Callable[[], Awaitable[None]]
+) -> Sequence[Sandbox]:
+    """Remove the sandboxes with these labels, and return them. Their containers get SIGTERM and two seconds to exit.
+    Raises RuntimeCallError if something could not be removed."""
     limit = asyncio.Semaphore(PARALLEL)
 
     async def stop(container_id: str) -> None:
@@ -96,16 +96,16 @@ async def end_sandboxes(
             await runtime.stop_sandbox(sandbox_id)
             await runtime.remove_sandbox(sandbox_id)
 
-    ids = {s.id for s in sandboxes}
-    containers = [c for c in await runtime.containers() if c.sandbox_id in ids]
+    sandboxes, containers = await runtime.sandboxes(labels), await runtime.containers(labels)
     await asyncio.gather(*(stop(c.id) for c in containers))
     await collect_logs()
     results = await asyncio.gather(*(remove(s.id) for s in sandboxes), return_exceptions=True)
     failed = [r for r in results if isinstance(r, BaseException)]
     for error in failed:
-        log.error("could not remove a sandbox: error=%s", error)
+        log.error("could not remove a sandbox", extra={"error": error})
     if failed:
         raise RuntimeCallError(f"{len(failed)} sandboxes could not be removed: {failed[0]}")
+    return sandboxes
 
 
 def remove_folders(config: AgentConfig) -> None:

@@ -7,11 +7,12 @@ import logging
 import math
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
+from knarr.kits.shares import FairSlots
 from knarr.kits.tasks import Backoff, Latch, TaskSet
 
 from ..runtime import Container, ContainerState, RuntimeCallError, Sandbox
@@ -21,9 +22,9 @@ from . import step as steps
 from .container_start import ContainerStarter, StartFailed, read_termination
 from .hooks import HookError, run_hook
 from .limits import PodSize
-from .observed import CrashBackoff, Failure, Rejection, deleting
+from .observed import CrashBackoff, Failure, Rejection, is_deleting
 from .pleg import SETTLE_SECONDS
-from .podspec import cgroup, dns_warnings, every_container, pod_dir, referenced
+from .podspec import cgroup, dns_warnings, every_container, pod_dir
 from .probes import ContainerProbes
 from .referenced_objects import check_node_affinity, sources, volume_of
 from .resize_actions import Resizer
@@ -35,51 +36,48 @@ log = logging.getLogger(__name__)
 
 
 @dataclass
-class History:
-    """What is remembered about a container between its starts. restarting: it was killed in order to restart it."""
+class ContainerHistory:
+    """The state of a container that lasts across its restarts."""
 
     failure: Failure | None = None
     backoff: CrashBackoff | None = None
-    told_backoff: bool = False
-    restarting: bool = False
+    backoff_reported: bool = False
+    restarting: bool = False  # It was killed in order to restart it.
 
 
 @dataclass
-class Run:
-    """The running operations for one start of a container. grace: the grace period of the current kill, in seconds.
-    post_start: its hook is still running. message: its termination message, once that has been read. turn: what a held
-    kill waits for.
-    """
+class ContainerRun:
+    """The operations in progress for one run of a container."""
 
     probes: ContainerProbes | None = None
-    grace: int | None = None
-    post_start: bool = False
-    message: str | None = None
-    turn: asyncio.Event | None = None
+    grace: int | None = None  # the grace period of the current kill, in seconds
+    post_start: bool = False  # Its postStart hook is still running.
+    message: str | None = None  # its termination message, once that has been read
+    turn: asyncio.Event | None = None  # A sidecar's kill waits for this event.
 
 
 class PodActions:
-    """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends.
-
-    histories: by container name. runs: by container id.
-    """
+    """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends."""
 
     def __init__(
         self, shared: Shared, pod: dict[str, Any], sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
     ) -> None:
         self.uid: str = pod["metadata"]["uid"]
+        self.namespace: str = pod["metadata"]["namespace"]
         self.name = f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
-        self._resizer = Resizer(shared, self.uid, pod, self._restart, lambda *words: self._tell("Normal", *words))
-        self.pod = pod = self._resizer.view(pod)
+        self._resizer = Resizer(
+            shared, self.uid, pod, self._restart, lambda *words: self._record_event("Normal", *words)
+        )
+        self.pod = pod = self._resizer.update_pod(pod)
         self.finished = False
         self.sandboxes = {s.id: s for s in sandboxes}
         self.containers = {c.id: c for c in containers}
         self._shared = shared
         self._latch = Latch()
         self._tasks = TaskSet(f"pod/{pod['metadata']['name']}")
-        self._doing: dict[tuple[str, str], asyncio.Task[Any]] = {}
-        self._histories: dict[str, History] = defaultdict(History)
-        self._runs: dict[str, Run] = defaultdict(Run)
+        self._running_actions: dict[tuple[str, str], asyncio.Task[Any]] = {}
+        self._histories: dict[str, ContainerHistory] = defaultdict(ContainerHistory)
+        self._runs: dict[str, ContainerRun] = defaultdict(ContainerRun)
         self._rejection: Rejection | None = None
         self._sandbox_retry = Backoff(0.5, 10.0)
         self._sandbox_retry_at = 0.0
@@ -88,13 +86,12 @@ class PodActions:
         self._action_error: BaseException | None = None
         self._cleaned = False
         self._gone = False
-        self._wanted = referenced(pod)
         self._size = PodSize(pod)
         self._volumes = PodVolumes(self._context(), shared.pools)
         self._reporter = Reporter(shared.client, pod)
         self._starter = ContainerStarter(shared.runtime, shared.images, self._volumes, shared.pools)
 
-    def _tell(self, kind: str, reason: str, message: str, container: str = "") -> None:
+    def _record_event(self, kind: str, reason: str, message: str, container: str = "") -> None:
         self._shared.recorder.pod(self.pod, kind, reason, message, container)
 
     def _context(self) -> Context:
@@ -105,16 +102,18 @@ class PodActions:
 
         async def volume(claim: str) -> Mapping[str, Any]:
             found = await volume_of(shared.client, self.pod, claim)
-            if not context.has_started():  # a pod keeps the volumes that it has, whatever becomes of the labels
+            if not context.has_started():  # A started pod keeps its volumes even if the node's labels change.
                 await check_node_affinity(shared.client, found, shared.facts().name)
             return found
 
         folder, mounts = pod_dir(shared.facts(), self.pod), shared.mounts
-        warn = partial(self._tell, "Warning")
+        warn = partial(self._record_event, "Warning")
         context = Context(
             self.pod, folder, self._sources, token, volume, None, mounts, mounts, warn, self._shares_claim
         )
-        return replace(context, inform=partial(self._tell, "Normal"), csi=shared.csi, local=shared.local_volumes)
+        return replace(
+            context, inform=partial(self._record_event, "Normal"), csi=shared.csi, local=shared.local_volumes
+        )
 
     async def volume_statistics(self) -> list[dict[str, Any]]:
         return [] if self._cleaned else await self._volumes.statistics()
@@ -127,9 +126,9 @@ class PodActions:
         return any(
             (volume.get("persistentVolumeClaim") or {}).get("claimName") == claim
             for pod in self._shared.running_pods()
-            if pod["metadata"]["namespace"] == self.pod["metadata"]["namespace"]
+            if pod["metadata"]["namespace"] == self.namespace
             and pod["metadata"]["uid"] != self.uid
-            and not deleting(pod)
+            and not is_deleting(pod)
             for volume in pod["spec"].get("volumes") or ()
         )
 
@@ -145,7 +144,13 @@ class PodActions:
             newest = max(self.sandboxes.values(), key=lambda s: s.attempt, default=None)
             ips = newest.ips if newest is not None else ()
         return sources(
-            self.pod, shared.objects, self._wanted, shared.services(), shared.allocatable(), ips, shared.host.ips
+            self.pod,
+            shared.objects,
+            self._size.references,
+            shared.services(),
+            shared.allocatable(),
+            ips,
+            shared.host.ips,
         )
 
     def _address(self) -> str:
@@ -155,30 +160,31 @@ class PodActions:
     async def _read_objects(self) -> None:
         """Raises TimeoutError."""
         async with self._shared.pools.loop_seconds.computing():
-            self._shared.objects.use(self.uid, self.pod["metadata"]["namespace"], self._wanted)
+            self._shared.objects.use(self.uid, self.namespace, self._size.references)
         await self._shared.objects.synced(self.uid)
 
-    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
-        """All sandboxes and containers of this pod in the runtime, with all fields."""
+    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
+        """Replace the pod's sandboxes and containers by the runtime's complete records."""
         # Lists do not have the addresses, which containers that outlive their sandbox still use.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
         self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
         for container in containers.values():
-            self._take(container)
+            self._store_container(container)
         for gone in self.containers.keys() - containers.keys():
             del self.containers[gone]
         self._latch.set()
 
     def connected_sandboxes(self) -> list[Sandbox]:
-        """Those that can send packets. A container keeps its network when the sandbox's own process has died."""
+        """Return the sandboxes that can send packets. Containers keep the network after their sandbox's process
+        dies."""
         used = {c.sandbox_id for c in self.containers.values() if c.state is ContainerState.RUNNING}
         return [sandbox for sandbox in self.sandboxes.values() if sandbox.ready or sandbox.id in used]
 
-    def saw_container(self, container: Container) -> None:
-        self._take(container)
+    def on_container_change(self, container: Container) -> None:
+        self._store_container(container)
         self._latch.set()
 
-    def _take(self, container: Container) -> None:
+    def _store_container(self, container: Container) -> None:
         known = self.containers.get(container.id)
         if known is not None:
             container = replace(container, sandbox_id=container.sandbox_id or known.sandbox_id)
@@ -198,11 +204,11 @@ class PodActions:
 
     def _spawn(self, key: tuple[str, str], work: Any) -> None:
         task = self._tasks.spawn(work, "/".join(key))
-        self._doing[key] = task
+        self._running_actions[key] = task
 
         def done(ended: asyncio.Task[Any]) -> None:
-            if self._doing.get(key) is ended:
-                del self._doing[key]
+            if self._running_actions.get(key) is ended:
+                del self._running_actions[key]
             if not ended.cancelled() and (error := ended.exception()) is not None:
                 self._action_failed(key, error)
             self._latch.set()
@@ -216,61 +222,61 @@ class PodActions:
             self._runs[key[1]].grace = None
 
     def _cancel(self, *kinds: str) -> None:
-        for (kind, _), task in self._doing.items():
+        for (kind, _), task in self._running_actions.items():
             if kind in kinds:
                 task.cancel()
 
     def begin(self, action: steps.Action) -> None:
         match action:
             case steps.CreateSandbox(attempt):
-                self._once("sandbox", "", lambda: self._create_sandbox(attempt))
+                self._spawn_once("sandbox", "", lambda: self._create_sandbox(attempt))
             case steps.StopSandbox(sandbox_id):
-                self._once("stop", sandbox_id, lambda: self._stop_sandbox(sandbox_id))
+                self._spawn_once("stop", sandbox_id, lambda: self._stop_sandbox(sandbox_id))
             case steps.RemoveSandbox(sandbox_id):
-                self._once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
+                self._spawn_once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
             case steps.StartContainer(name, restarts, backoff):
-                self._once("start", name, lambda: self._start_container(name, restarts, backoff))
+                self._spawn_once("start", name, lambda: self._start_container(name, restarts, backoff))
             case steps.KillContainer():
                 self._kill(action)
             case steps.RemoveContainer(container_id):
-                self._once("remove", container_id, lambda: self._remove_container(container_id))
+                self._spawn_once("remove", container_id, lambda: self._remove_container(container_id))
             case steps.Cleanup():
-                self._once("cleanup", "", self._cleanup)
+                self._spawn_once("cleanup", "", self._cleanup)
             case steps.Forget():
-                self._once("forget", "", self._forget)
+                self._spawn_once("forget", "", self._forget)
             case steps.Reject(rejection):
-                self._tell("Normal", rejection.reason, rejection.message)
+                self._record_event("Normal", rejection.reason, rejection.message)
                 self._rejection = rejection
                 self._latch.set()
 
-    def _once(self, what: str, which: str, work: Callable[[], Any]) -> None:
-        if (what, which) not in self._doing:
+    def _spawn_once(self, what: str, which: str, work: Callable[[], Any]) -> None:
+        if (what, which) not in self._running_actions:
             self._spawn((what, which), work())
 
     async def _create_sandbox(self, attempt: int) -> None:
         shared, facts = self._shared, self._shared.facts()
         if attempt and any(c.state is not ContainerState.CREATED for c in self.containers.values()):
-            self._tell("Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
+            self._record_event("Normal", "SandboxChanged", "Pod sandbox changed, it will be killed and re-created.")
         if self.pod["spec"].get("resourceClaims"):
             # The scheduler does not bind such pods, so somebody has bound this one manually.
             why = "no device driver is registered on this node"
-            self._tell("Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}")
+            self._record_event(
+                "Warning", "FailedPrepareDynamicResources", f"Failed to prepare dynamic resources: {why}"
+            )
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             return
         for warning in dns_warnings(self.pod, facts):
-            self._tell("Warning", "DNSConfigForming", warning)
+            self._record_event("Warning", "DNSConfigForming", warning)
         try:
-            spec = self._starter.box(self.pod, facts, attempt)
-            if shared.cgroups is not None:
-                await asyncio.to_thread(
-                    shared.cgroups.create, spec.cgroup_parent, pod_limits(self.pod), facts.pod_max_pids
-                )
+            spec = self._starter.sandbox_request(self.pod, facts, attempt)
+            if shared.pid_shares is not None:
+                await shared.pid_shares.configure_pod(spec.cgroup_parent, pod_limits(self.pod))
             self._starter.prepare_pod(self.pod, facts)
             spec = replace(spec, runtime_handler=await self._runtime_handler())
             sandbox_id = await shared.runtime.run_sandbox(spec)
             sandbox = await shared.runtime.sandbox(sandbox_id)
         except (RuntimeCallError, OSError) as error:
-            self._tell("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
+            self._record_event("Warning", "FailedCreatePodSandBox", f"Failed to create pod sandbox: {error}")
             self._sandbox_retry_at = shared.clock() + self._sandbox_retry.next()
             await self._adopt_reserved(attempt)
             return
@@ -307,19 +313,19 @@ class PodActions:
         try:
             await self._shared.runtime.stop_sandbox(sandbox_id)
         except RuntimeCallError as error:
-            self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
+            self._record_event("Warning", "FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(2.0)
             return
         self._stopped_sandboxes.add(sandbox_id)
         if sandbox_id in self.sandboxes:
             self.sandboxes[sandbox_id] = replace(self.sandboxes[sandbox_id], ready=False)
         for container in [c for c in self.containers.values() if c.sandbox_id == sandbox_id]:
-            await self._look(container.id)
+            await self._refresh_container(container.id)
 
-    async def _look(self, container_id: str, sandbox_id: str = "") -> None:
+    async def _refresh_container(self, container_id: str, sandbox_id: str = "") -> None:
         try:
             container = await self._shared.runtime.container(container_id)
-            self._take(replace(container, sandbox_id=container.sandbox_id or sandbox_id))
+            self._store_container(replace(container, sandbox_id=container.sandbox_id or sandbox_id))
         except RuntimeCallError as error:
             if error.not_found:
                 self.containers.pop(container_id, None)
@@ -330,7 +336,7 @@ class PodActions:
             async with self._shared.logs.removing(self.pod, members):
                 await self._shared.runtime.remove_sandbox(sandbox_id)
         except RuntimeCallError as error:
-            log.warning("could not remove a sandbox: id=%s error=%s", sandbox_id, error)
+            log.warning("could not remove a sandbox", extra={"id": sandbox_id, "error": error})
             await asyncio.sleep(2.0)
             return
         self.sandboxes.pop(sandbox_id, None)
@@ -342,7 +348,7 @@ class PodActions:
             async with self._shared.logs.removing(self.pod, known):
                 await self._shared.runtime.remove_container(container_id)
         except RuntimeCallError as error:
-            log.warning("could not remove a container: id=%s error=%s", container_id, error)
+            log.warning("could not remove a container", extra={"id": container_id, "error": error})
             await asyncio.sleep(2.0)
             return
         self.containers.pop(container_id, None)
@@ -374,7 +380,7 @@ class PodActions:
                 attempt,
                 restarts,
                 facts,
-                lambda kind, reason, message: self._tell(kind, reason, message, name),
+                lambda kind, reason, message: self._record_event(kind, reason, message, name),
                 targets[0].id if targets else "",
             )
         except StartFailed as failed:
@@ -388,16 +394,16 @@ class PodActions:
             if failed.container_id:
                 history.restarting = False  # the restart policy decides about the new container
                 history.backoff = backoff or history.backoff
-                await self._look(failed.container_id, sandbox.id)
+                await self._refresh_container(failed.container_id, sandbox.id)
             return
         self._resizer.started(container.id, spec.get("resources"))
-        self._histories[name] = History(backoff=backoff or history.backoff)
+        self._histories[name] = ContainerHistory(backoff=backoff or history.backoff)
         hook = ((spec.get("lifecycle") or {}).get("postStart")) or {}
         if hook:
             self._runs[container.id].post_start = True
-        self._take(replace(container, sandbox_id=sandbox.id))
-        if shared.ended_unseen(container.id):
-            self._tasks.spawn(shared.look(self, container.id), f"ended/{name}")
+        self._store_container(replace(container, sandbox_id=sandbox.id))
+        if shared.pleg.exited_during_start(container.id):
+            self._tasks.spawn(shared.pleg.await_exit(self, container.id), f"ended/{name}")
         if hook:
             self._latch.set()
             await self._post_start(spec, container, hook)
@@ -405,12 +411,14 @@ class PodActions:
     async def _stop_unknown(self, name: str) -> None:
         """A container whose state the runtime has lost may still run, and must not do so twice. Raises StartFailed."""
         for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
-            self._tell("Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name)
+            self._record_event(
+                "Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name
+            )
             try:
                 await self._shared.runtime.stop_container(container.id, steps.grace_seconds(self.pod))
             except RuntimeCallError as error:
                 raise StartFailed("KillContainerError", str(error)) from None
-            await self._look(container.id)
+            await self._refresh_container(container.id)
 
     async def _sandbox_died(self, sandbox: Sandbox, delays: Sequence[float]) -> bool:
         """Check now, and again after each of these delays (in seconds) as long as the sandbox is reported ready."""
@@ -427,16 +435,22 @@ class PodActions:
                 return True
         return False
 
+    async def _run_hook(
+        self, pool: FairSlots, hook: Mapping[str, Any], spec: Mapping[str, Any], container_id: str
+    ) -> None:
+        async with nullcontext() if "sleep" in hook else pool.hold():
+            await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
+
     async def _post_start(self, spec: Mapping[str, Any], container: Container, hook: Mapping[str, Any]) -> None:
         try:
-            await run_hook(self._shared.runtime, hook, spec, container.id, self._address())
+            await self._run_hook(self._shared.pools.post_start_hooks, hook, spec, container.id)
         except HookError as error:
-            log.info("postStart failed: container=%s error=%s", spec["name"], error)
-            self._tell("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
+            log.info("postStart failed", extra={"container": spec["name"], "error": error})
+            self._record_event("Warning", "FailedPostStartHook", "PostStartHook failed", spec["name"])
             grace = steps.grace_seconds(self.pod)
             self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
         else:
-            # Only if it ended by itself: containers that were killed, or that end with the pod, do not count.
+            # After a failed or cancelled hook, the container must never count as running.
             self._runs[container.id].post_start = False
 
     def _restart(self, container: Container, message: str) -> None:
@@ -450,9 +464,11 @@ class PodActions:
         if under_way is not None and under_way <= action.grace:
             return
         key = ("kill", action.id)
-        if key in self._doing:
-            self._doing[key].cancel()
-        if (start := self._doing.get(("start", action.name))) is not None and (deleting(self.pod) or self._gone):
+        if key in self._running_actions:
+            self._running_actions[key].cancel()
+        if (start := self._running_actions.get(("start", action.name))) is not None and (
+            is_deleting(self.pod) or self._gone
+        ):
             start.cancel()
         if action.message.endswith("will be restarted"):
             self._histories[action.name].restarting = True
@@ -462,7 +478,7 @@ class PodActions:
         self._spawn(key, self._kill_container(action, first=under_way is None))
 
     def _release_kills(self, actions: Sequence[steps.Action]) -> None:
-        """Let the kills go on that these actions no longer hold."""
+        """Resume the kills that these actions no longer delay."""
         held = {action.id for action in actions if isinstance(action, steps.KillContainer) and action.held}
         for container_id, run in self._runs.items():
             if run.turn is not None and container_id not in held:
@@ -473,7 +489,7 @@ class PodActions:
         spec = next((c for c in every_container(self.pod) if c["name"] == action.name), None)
         deadline = shared.clock() + action.grace
         if first:
-            self._tell("Normal", "Killing", action.message, action.name)
+            self._record_event("Normal", "Killing", action.message, action.name)
             hook = ((spec or {}).get("lifecycle") or {}).get("preStop")
             if spec is not None and hook and action.grace > 0:
                 await self._pre_stop(spec, action.id, hook, action.grace)
@@ -486,20 +502,22 @@ class PodActions:
             await shared.runtime.stop_container(action.id, seconds)
         except RuntimeCallError as error:
             self._runs[action.id].grace = None
-            self._tell("Warning", "FailedKillPod", f"error killing pod: {error}")
+            self._record_event("Warning", "FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(1.0)
             return
-        await self._look(action.id)
+        await self._refresh_container(action.id)
 
     async def _pre_stop(
         self, spec: Mapping[str, Any], container_id: str, hook: Mapping[str, Any], grace: float
     ) -> None:
         try:
             async with asyncio.timeout(grace):
-                await run_hook(self._shared.runtime, hook, spec, container_id, self._address())
+                await self._run_hook(self._shared.pools.pre_stop_hooks, hook, spec, container_id)
         except (HookError, TimeoutError) as error:
-            log.info("preStop failed: container=%s error=%s", spec["name"], str(error) or "the grace period is over")
-            self._tell("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
+            log.info(
+                "preStop failed", extra={"container": spec["name"], "error": str(error) or "the grace period is over"}
+            )
+            self._record_event("Warning", "FailedPreStopHook", "PreStopHook failed", spec["name"])
 
     async def _cleanup(self) -> None:
         shared, facts = self._shared, self._shared.facts()
@@ -508,7 +526,7 @@ class PodActions:
             if facts.real:
                 await self._volumes.teardown()
         except OSError as error:
-            log.warning("could not remove volumes: pod=%s error=%s", self.pod["metadata"]["name"], error)
+            log.warning("could not remove volumes", extra={"pod": self.pod["metadata"]["name"], "error": error})
             await asyncio.sleep(2.0)
             return
         if shared.cgroups is not None:
@@ -517,19 +535,19 @@ class PodActions:
         self._cleaned = True
 
     def _release_shares(self) -> None:
-        """A pod that has ended may stay in the API for good."""
+        """Release them now, because a finished pod may never be deleted."""
         self._shared.objects.forget(self.uid)
         self._shared.tokens.forget(self.uid)
+        self._shared.images.forget(self.uid)
         self._size.release(self._shared.pools)
         self._volumes.release()
 
     async def _forget(self) -> None:
         if not self._gone:
-            await self._reporter.flushed()
+            await self._reporter.flush()
             await self._reporter.delete()
         for sandbox_id in list(self.sandboxes):
             await self._remove_sandbox(sandbox_id)
         await self._shared.logs.remove_pod(self.uid)
         self._release_shares()
-        self._shared.images.forget(self.uid)
         self.finished = True

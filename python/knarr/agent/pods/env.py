@@ -5,8 +5,10 @@ Source: Kubernetes 1.34, pkg/kubelet/kubelet_pods.go (makeEnvironmentVariables),
 
 from __future__ import annotations
 
+import json
 import math
 import re
+import zlib
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
@@ -25,7 +27,7 @@ _ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
 """More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
 VARIABLES_MAX = 100_000
-"""From Services, and from envFrom. A short one takes ten times its length in memory."""
+"""The limit for Services and for envFrom, each. A short variable takes ten times its length in memory."""
 
 
 class ConfigError(RuntimeCallError):
@@ -34,22 +36,18 @@ class ConfigError(RuntimeCallError):
 
 @dataclass(frozen=True)
 class Sources:
-    """The sources of values.
-
-    config_maps, secrets: name -> object, in the pod's namespace; None if it does not exist. services: those of the
-    pod's namespace, and default/kubernetes. allocatable: the node's, for limits that are not set.
-    """
+    """The objects that variables and volumes get their values from. A missing ConfigMap or Secret is None."""
 
     config_maps: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
     secrets: Mapping[str, Mapping[str, Any] | None] = field(default_factory=dict)
     services: tuple[Mapping[str, Any], ...] = ()
-    allocatable: Mapping[str, str] = field(default_factory=dict)
+    allocatable: Mapping[str, str] = field(default_factory=dict)  # It stands in for limits that are not set.
     pod_ips: tuple[str, ...] = ()
     host_ips: tuple[str, ...] = ()
 
 
 def references(text: str) -> Iterator[re.Match[str]]:
-    """Each $$ and $(NAME); group 1 is the name."""
+    """Find each $$ and $(NAME). Group 1 is the name."""
     # Searching for the end of each unclosed $( would take quadratic time.
     closed = text.rfind(")") + 1
     return chain(_REFERENCE.finditer(text, 0, closed), _ESCAPE.finditer(text, closed))
@@ -142,15 +140,20 @@ def resource_value(pod: Mapping[str, Any], container_name: str, selector: Mappin
     return str(math.ceil(value / divisor))
 
 
+PLAIN_PORTS_MAX = 16
+"""Longer lists of ports are kept compressed."""
 LINKED_FIELDS = ("spec.clusterIP", "spec.ports")
 
 
 def linked_fields(service: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a Service that its variables need. A cluster may have thousands."""
     metadata, spec = service["metadata"], service["spec"]
+    ports = spec.get("ports") or []
+    if len(ports) > PLAIN_PORTS_MAX:
+        ports = zlib.compress(json.dumps(ports).encode(), 1)
     return {
         "metadata": {key: metadata[key] for key in ("namespace", "name", "uid", "resourceVersion")},
-        "spec": {"clusterIP": spec.get("clusterIP"), "ports": spec.get("ports")},
+        "spec": {"clusterIP": spec.get("clusterIP"), "ports": ports},
     }
 
 
@@ -162,6 +165,8 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
         address, ports = spec.get("clusterIP"), spec.get("ports") or []
         if address in (None, "", "None") or not ports:
             continue
+        if isinstance(ports, bytes):
+            ports = json.loads(zlib.decompress(ports))
         name = service["metadata"]["name"].upper().replace("-", "_")
         host = f"[{address}]" if ":" in address else address
         made[f"{name}_SERVICE_HOST"] = address
@@ -183,7 +188,7 @@ def service_variables(services: Iterable[Mapping[str, Any]]) -> dict[str, str]:
     return made
 
 
-def _links(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
+def _linked_services(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
     """The Services for which a pod gets variables: those of its namespace if it enables service links, and always the
     API server's."""
     namespace = pod["metadata"]["namespace"]
@@ -202,7 +207,7 @@ def _links(pod: Mapping[str, Any], services: Iterable[Mapping[str, Any]]) -> lis
 def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: Sources) -> dict[str, str]:
     """The container's variables in order. Raises ConfigError if an object or key is missing and not optional."""
     namespace = pod["metadata"]["namespace"]
-    services = service_variables(_links(pod, sources.services))
+    services = service_variables(_linked_services(pod, sources.services))
     own: dict[str, str] = {}
     size = count = 0
     for source in container.get("envFrom") or ():
@@ -215,7 +220,7 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     for variable in container.get("env") or ():
         name, origin = variable["name"], variable.get("valueFrom")
         if origin:
-            value = _referred(pod, container, origin, sources)
+            value = _resolve_value_from(pod, container, origin, sources)
             if value is None:
                 continue
         else:
@@ -228,7 +233,7 @@ def environment(pod: Mapping[str, Any], container: Mapping[str, Any], sources: S
     return services | result
 
 
-def not_utf8(variables: Iterable[tuple[str, str]]) -> list[str]:
+def binary_variable_names(variables: Iterable[tuple[str, str]]) -> list[str]:
     """The names of the variables with binary values, which only Secrets can have. No runtime's API can carry them."""
     return [name for name, value in variables if not value.isascii() and _ESCAPED_BYTE.search(value)]
 
@@ -241,7 +246,7 @@ def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) ->
             if ref.get("optional"):
                 return {}
             raise ConfigError(f'configmap "{ref.get("name", "")}" not found')
-        return _prefixed(prefix, found.get("data") or {})
+        return _add_prefix(prefix, found.get("data") or {})
     ref = source.get("secretRef") or {}
     found = sources.secrets.get(ref.get("name", ""))
     if found is None:
@@ -249,15 +254,15 @@ def _from_object(namespace: str, source: Mapping[str, Any], sources: Sources) ->
             return {}
         raise ConfigError(f'secret "{ref.get("name", "")}" not found')
     data = found.get("data") or {}
-    return _prefixed(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
+    return _add_prefix(prefix, {key: decode(value).decode(errors="surrogateescape") for key, value in data.items()})
 
 
-def _prefixed(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
+def _add_prefix(prefix: str, data: Mapping[str, str]) -> dict[str, str]:
     _check_size(len(prefix) * len(data))
     return {prefix + key: value for key, value in sorted(data.items())}
 
 
-def _referred(
+def _resolve_value_from(
     pod: Mapping[str, Any], container: Mapping[str, Any], origin: Mapping[str, Any], sources: Sources
 ) -> str | None:
     """The value of a valueFrom; None if it is optional and missing."""

@@ -9,7 +9,7 @@ from typing import Any
 from knarr.kits.tasks import describe_error
 
 from ..runtime import Runtime, RuntimeCallError
-from .probe_requests import BODY_BYTES_MAX, PLAIN, http_get, resolve_port, target_host
+from .probe_requests import PLAIN_HTTP_ERROR, exec_output, http_get, resolve_port, target_host
 
 
 class HookError(Exception):
@@ -40,8 +40,7 @@ async def _run(
                 f"Exec lifecycle hook ({command}) for Container {container['name']!r} failed: {error}"
             ) from None
         if done.code:
-            output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
-            raise HookError(f"command {command} exited with {done.code}: {output}")
+            raise HookError(f"command {command} exited with {done.code}: {exec_output(done)}")
     elif action := handler.get("httpGet"):
         # Hooks have no timeout of their own: the pod's grace period ends them.
         try:
@@ -50,7 +49,7 @@ async def _run(
             raise HookError(str(error)) from None
         where = (host, port, 3600.0, "kube-lifecycle/1.34")
         outcome = await http_get(action, *where)
-        if PLAIN in outcome.text:
+        if PLAIN_HTTP_ERROR in outcome.text:
             # Credentials that were meant for TLS must not travel without it.
             headers = [each for each in action.get("httpHeaders") or () if each["name"].lower() != "authorization"]
             outcome = await http_get({**action, "scheme": "HTTP", "httpHeaders": headers}, *where)

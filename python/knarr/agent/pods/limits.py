@@ -2,40 +2,51 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from typing import Any
 
 from ..pools import Pools
-from .podspec import every_container, referenced
+from .podspec import every_container, object_references
 
 REASON = "NodeLimitExceeded"
 CONTAINERS_MAX = 250
 INIT_CONTAINERS_MAX = 100
-"""They run in turn, and the whole status is computed after each."""
+"""Init containers run one after another, and the whole status is computed after each."""
 VOLUMES_MAX = 1000
 MOUNTS_MAX = 10_000
 REFERENCES_MAX = 1000
 TOKENS_MAX = 100
+WORKER_BYTES = 32 << 10
+
+
+def memory_bytes(pod: Mapping[str, Any]) -> int:
+    """Estimate the memory of a pod and its worker. Counting in JSON text is much faster than walking the object."""
+    text = json.dumps(pod)
+    return WORKER_BYTES + len(text) + 200 * text.count("{") + 80 * (text.count(",") + text.count("["))
 
 
 class PodSize:
-    """excess: which limit of one pod it is beyond, or ""."""
+    """Counts a pod's parts. `excess` describes the limit that the pod exceeds, or is ""."""
 
     def __init__(self, pod: Mapping[str, Any]) -> None:
         self._holder = pod["metadata"]["namespace"], pod["metadata"]["uid"]
         containers, volumes = every_container(pod), pod["spec"].get("volumes") or ()
         mounts = [mount for container in containers for mount in container.get("volumeMounts") or ()]
         sources = (source for volume in volumes for source in (volume.get("projected") or {}).get("sources") or ())
+        self.references = object_references(pod)
         counts = (
             ("containers", len(containers), CONTAINERS_MAX),
             ("init containers", len(pod["spec"].get("initContainers") or ()), INIT_CONTAINERS_MAX),
             ("volumes", len(volumes), VOLUMES_MAX),
             ("volume mounts", len(mounts), MOUNTS_MAX),
-            ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in referenced(pod)), REFERENCES_MAX),
+            ("ConfigMaps and Secrets", sum(kind != "RuntimeClass" for kind, _ in self.references), REFERENCES_MAX),
             ("projected tokens", sum("serviceAccountToken" in source for source in sources), TOKENS_MAX),
         )
         beyond = (f"the pod has {count} {what}; the limit is {limit}" for what, count, limit in counts if count > limit)
         self.excess = next(beyond, "")
+        if self.excess:  # No ephemeral container starts, so their objects are not needed.
+            self.references = object_references({**pod, "spec": {**pod["spec"], "ephemeralContainers": []}})
         self._containers = len(containers)
         self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
 
@@ -52,7 +63,8 @@ class PodSize:
         return ""
 
     def adopt(self, pools: Pools) -> None:
-        """Count a pod that is already running, whether or not it fits. One with an excess costs only itself."""
+        """Count a started pod, whether or not it fits. An oversized one is left out, or it would block its
+        namespace."""
         if not self.excess:
             pools.containers.set(*self._holder, self._containers)
             pools.mounts.set(*self._holder, self._host_mounts)

@@ -10,14 +10,14 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from knarr.kits.tasks import Backoff, TaskSet, report_failure, report_healthy
 
 from .. import metrics
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
-from .podspec import AGENT, POD_UID
+from .podspec import AGENT_LABEL, POD_UID
 
 log = logging.getLogger(__name__)
 
@@ -37,22 +37,30 @@ class Worker(Protocol):
     sandboxes: dict[str, Sandbox]
     containers: dict[str, Container]
 
-    def saw(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None: ...
+    def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None: ...
 
-    def saw_container(self, container: Container) -> None: ...
+    def on_container_change(self, container: Container) -> None: ...
+
+
+@dataclass(frozen=True)
+class PodRecords:
+    """The runtime's records of one pod."""
+
+    sandboxes: list[Sandbox] = field(default_factory=list)
+    containers: list[Container] = field(default_factory=list)
 
 
 class Pleg:
-    """workers(): uid -> worker. orphan(uid, sandboxes): called at each list for pods without a worker."""
+    """The pod lifecycle event generator, as kubelet calls it. Each list calls `orphan` for pods without a worker."""
 
     def __init__(
         self,
         runtime: Runtime,
         instance: str,
         workers: Callable[[], Mapping[str, Worker]],
-        orphan: Callable[[str, list[Sandbox]], None],
+        orphan: Callable[[str], None],
     ) -> None:
-        self._runtime, self._labels = runtime, {AGENT: instance}
+        self._runtime, self._labels = runtime, {AGENT_LABEL: instance}
         self._workers, self._orphan = workers, orphan
         self._events = False
         self._unknown: dict[str, None] = {}
@@ -60,18 +68,17 @@ class Pleg:
         self._checks = TaskSet("runtime-events")
         self._checking: dict[str, bool] = {}  # by id: whether another event has come since the check began
 
-    async def snapshot(self) -> dict[str, tuple[list[Sandbox], list[Container]]]:
-        """All sandboxes and containers of this node, by pod uid, with all fields. Raises RuntimeCallError."""
-        sandboxes = await self._runtime.sandboxes(self._labels)
-        containers = await self._runtime.containers(self._labels)
-        found: dict[str, tuple[list[Sandbox], list[Container]]] = {}
+    async def snapshot(self, only_uid: str = "") -> dict[str, PodRecords]:
+        """Read the complete records of all pods or of one, by uid. Raises RuntimeCallError."""
+        labels = self._labels | ({POD_UID: only_uid} if only_uid else {})
+        sandboxes, containers = await self._runtime.sandboxes(labels), await self._runtime.containers(labels)
+        found: dict[str, PodRecords] = {}
         for sandbox in sandboxes:
             uid = sandbox.labels.get(POD_UID, sandbox.uid)
-            full = await self._sandbox(sandbox)
-            found.setdefault(uid, ([], []))[0].append(full)
+            found.setdefault(uid, PodRecords()).sandboxes.append(await self._sandbox(sandbox))
         for container in containers:
             uid = container.labels.get(POD_UID, "")
-            found.setdefault(uid, ([], []))[1].append(await self._container(container))
+            found.setdefault(uid, PodRecords()).containers.append(await self._container(container))
         return found
 
     async def _sandbox(self, listed: Sandbox) -> Sandbox:
@@ -102,65 +109,61 @@ class Pleg:
                 return
             except RuntimeCallError as error:
                 # Until the next complete list, `run_lists` lists every second, because events may have been missed.
-                log.info("the runtime's events were interrupted: error=%s", error)
+                log.info("the runtime's events were interrupted", extra={"error": error})
             finally:
                 self._events, self._missed = False, True
             await asyncio.sleep(backoff.next())
 
     async def _check(self, container_id: str) -> None:
-        """In a task of its own: it takes seconds if only a child process has run out of memory."""
+        """This needs its own task, because it takes seconds if only a child process has run out of memory."""
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False
-                await self._ended(container_id)
+                await self._handle_exit(container_id)
         finally:
             del self._checking[container_id]
 
-    async def _ended(self, container_id: str) -> None:
+    async def _handle_exit(self, container_id: str) -> None:
         for worker in list(self._workers().values()):
             if container_id in worker.containers:
-                await self._look(worker, container_id)
+                await self.await_exit(worker, container_id)
                 return
             if container_id in worker.sandboxes:
-                await self._look_sandbox(worker, container_id)
+                await self._await_sandbox_exit(worker, container_id)
                 return
         self._unknown[container_id] = None
         if len(self._unknown) > UNKNOWN_MAX:
             del self._unknown[next(iter(self._unknown))]
 
-    def ended_unseen(self, container_id: str) -> bool:
-        """Whether its end was reported before its worker knew it, because a container may end while it is being
-        started."""
+    def exited_during_start(self, container_id: str) -> bool:
+        """Whether the container exited during its start, before its worker knew its id."""
         return self._unknown.pop(container_id, container_id) is None
 
-    async def look(self, worker: Worker, container_id: str) -> None:
+    async def await_exit(self, worker: Worker, container_id: str) -> None:
         """Check a container that is known to have ended, until the runtime's record shows it."""
-        await self._look(worker, container_id)
-
-    async def _look(self, worker: Worker, container_id: str) -> None:
         for delay in SETTLE_SECONDS:
             try:
                 container = await self._runtime.container(container_id)
             except RuntimeCallError:
                 return
             if container.state is not ContainerState.RUNNING:
-                worker.saw_container(container)
+                worker.on_container_change(container)
                 return
             await asyncio.sleep(delay)
 
-    async def _look_sandbox(self, worker: Worker, sandbox_id: str) -> None:
+    async def _await_sandbox_exit(self, worker: Worker, sandbox_id: str) -> None:
         for delay in SETTLE_SECONDS:
             try:
                 sandbox = await self._runtime.sandbox(sandbox_id)
             except RuntimeCallError:
                 return
             if not sandbox.ready:
-                worker.saw({**worker.sandboxes, sandbox_id: sandbox}, worker.containers)
+                worker.on_relist({**worker.sandboxes, sandbox_id: sandbox}, worker.containers)
                 return
             await asyncio.sleep(delay)
 
     async def _pause(self) -> None:
-        """One period, shorter if events were missed."""
+        """Sleep for one period, or less if events were missed."""
         for _ in range(int(LIST_SECONDS / LIST_SECONDS_WITHOUT_EVENTS)):
             await asyncio.sleep(LIST_SECONDS_WITHOUT_EVENTS)
             if self._missed or not self._events:
@@ -177,7 +180,7 @@ class Pleg:
                 with metrics.RELIST.time():
                     await self.relist()
             except RuntimeCallError as error:
-                log.info("could not list the containers: error=%s", error)
+                log.info("could not list the containers", extra={"error": error})
                 self._missed = True
                 failures += not error.not_found  # a container was removed during the list
                 if failures >= LIST_FAILURES_MAX:
@@ -207,7 +210,7 @@ class Pleg:
                     raise
                 self._missed = True  # it was removed during the list, which goes on for the other pods
         for uid in sandboxes.keys() - workers.keys() - before.keys():
-            self._orphan(uid, list(sandboxes[uid].values()))
+            self._orphan(uid)
 
     async def _compare(
         self, worker: Worker, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]
@@ -232,4 +235,4 @@ class Pleg:
                 known_container if same and known_container is not None else await self._container(container)
             )
         if held == (worker.sandboxes, worker.containers):
-            worker.saw(new_boxes, new_containers)
+            worker.on_relist(new_boxes, new_containers)

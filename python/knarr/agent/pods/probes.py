@@ -23,36 +23,37 @@ from ..pools import Pools
 from ..runtime import Runtime, RuntimeCallError
 from .env import ConfigError, expand_all
 from .observed import ProbeState
-from .probe_requests import BODY_BYTES_MAX, Outcome, grpc_health, http_get, resolve_port, target_host, tcp_connect
+from .probe_requests import ProbeResult, exec_output, grpc_health, http_get, resolve_port, target_host, tcp_connect
 
 log = logging.getLogger(__name__)
 
 RETRIES_ON_ERROR = 3
 FIRST_RETRY_SECONDS = 0.25
-"""After a failed readiness probe of an unready container; doubled each time, up to the period."""
+"""The delay after a failed readiness probe of an unready container. It doubles up to the period."""
 SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
 """A probe counts once more for this much of its definition, and of its command and output."""
+COMMAND_BYTES_MAX = 256 << 10
 KINDS = ("startup", "readiness", "liveness")
 
 
 @dataclass(frozen=True)
-class Run:
+class Streak:
     """Consecutive equal results of a probe."""
 
     last: bool | None = None
     count: int = 0
 
 
-def advance(run: Run, success: bool, spec: Mapping[str, Any]) -> tuple[Run, bool | None]:
-    """(the run with one more result, what is now certain: True, False, or None while below the threshold)."""
-    run = Run(success, run.count + 1 if run.last == success else 1)
+def advance(run: Streak, success: bool, spec: Mapping[str, Any]) -> tuple[Streak, bool | None]:
+    """Add a result. Returns the new streak, and its result if it has reached the threshold, else None."""
+    run = Streak(success, run.count + 1 if run.last == success else 1)
     threshold = int(spec.get("successThreshold") or 1) if success else int(spec.get("failureThreshold") or 3)
     return run, success if run.count >= threshold else None
 
 
 @dataclass(frozen=True)
 class Target:
-    """Where a container is reached. env: its literal variables, for exec commands."""
+    """The container that a probe checks."""
 
     container_id: str
     ip: str
@@ -60,8 +61,9 @@ class Target:
 
 
 class ContainerProbes:
-    """changed() is called when `state` changed; unhealthy(text) for a failed run, to become an Unhealthy event. counts:
-    of runs, by container, kind and result, are added to."""
+    """changed: called when `state` has changed.
+    unhealthy: records an Event with a reason and a message.
+    counts: receives the number of runs by container, kind and result."""
 
     def __init__(
         self,
@@ -81,7 +83,7 @@ class ContainerProbes:
         self._runtime, self._target, self._started_at, self._clock = runtime, target, started_at, clock
         self._changed, self._unhealthy = changed, unhealthy
         container = target.container
-        # What was reported of this container before the agent was restarted stands until a probe says otherwise.
+        # After a restart of the agent, the reported state stays until a probe changes it.
         self.state = ProbeState(
             started=started or "startupProbe" not in container, ready=ready or "readinessProbe" not in container
         )
@@ -96,8 +98,8 @@ class ContainerProbes:
                 name = f"{kind}-probe/{container['name']}/{target.container_id[:12]}"
                 self._running[kind] = self._tasks.supervise(name, partial(self._loop, kind, spec), critical=False)
 
-    def only_readiness(self) -> None:
-        """The container is to end: whether it lives is no question any more."""
+    def stop_liveness_probes(self) -> None:
+        """Stop the startup and liveness probes, because the container is terminating."""
         for kind in ("startup", "liveness"):
             if kind in self._running:
                 self._running[kind].cancel()
@@ -106,7 +108,7 @@ class ContainerProbes:
         await self._tasks.close()
 
     async def _loop(self, kind: str, spec: Mapping[str, Any]) -> None:
-        run = Run()
+        run = Streak()
         period = float(spec.get("periodSeconds") or 10)
         if kind != "startup":
             await self._started.wait()
@@ -116,21 +118,21 @@ class ContainerProbes:
         loop = asyncio.get_running_loop()
         due, retry = loop.time(), FIRST_RETRY_SECONDS
         while True:
-            outcome = await self._once(kind, spec)
+            outcome = await self._probe_with_retries(kind, spec)
             if outcome is not None:
                 run, certain = advance(run, outcome, spec)
-                if certain is not None and self._decide(kind, certain):
+                if certain is not None and self._apply_result(kind, certain):
                     return
             if kind == "readiness" and not outcome and not self.state.ready and retry < period:
                 due, retry = loop.time() + retry, retry * 2
-            else:  # The schedule stays when a probe is slow.
+            else:  # A slow probe does not shift the schedule.
                 due = max(due + period, loop.time())
             if self.state.ready:
                 retry = FIRST_RETRY_SECONDS
             await asyncio.sleep(max(0.0, due - loop.time()))
 
-    def _decide(self, kind: str, success: bool) -> bool:
-        """Take a certain result in; True when the probe has said its last word for this container."""
+    def _apply_result(self, kind: str, success: bool) -> bool:
+        """Apply a result that has reached its threshold. Returns True if the probe need not run again."""
         before = self.state
         if kind == "readiness":
             self.state = replace(before, ready=success)
@@ -143,7 +145,7 @@ class ContainerProbes:
             self._changed()
         return kind == "startup" or (kind == "liveness" and not success)
 
-    async def _in_turn(self, spec: Mapping[str, Any]) -> Outcome:
+    async def _run_within_share(self, spec: Mapping[str, Any]) -> ProbeResult:
         """Beyond its namespace's share a probe is late. It does not fail, because its timeout begins afterwards."""
         pools, is_exec = self._pools, "exec" in spec
         await pools.probe_rate.wait()
@@ -152,13 +154,13 @@ class ContainerProbes:
         async with (pools.exec_probes if is_exec else pools.network_probes).hold():
             return await run_probe(self._runtime, spec, self._target, pools.probe_rate.charge)
 
-    async def _once(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
-        """None: the probe itself could not be run, which says nothing about the container."""
+    async def _probe_with_retries(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
+        """Returns None if the probe could not be run, which says nothing about the container."""
         title = kind.capitalize()
         error = ""
         for _ in range(RETRIES_ON_ERROR):
             try:
-                outcome = await self._in_turn(spec)
+                outcome = await self._run_within_share(spec)
             except (RuntimeCallError, ConfigError, ValueError) as failure:
                 error = str(failure)
                 continue
@@ -175,38 +177,39 @@ class ContainerProbes:
 
 async def run_probe(
     runtime: Runtime, spec: Mapping[str, Any], target: Target, charge: Callable[[int], None] = lambda _: None
-) -> Outcome:
-    """One run of a probe's action. charge: takes further costs, in probes. Raises RuntimeCallError, ValueError (a port
-    name or address that is not there)."""
+) -> ProbeResult:
+    """Run a probe once. `charge` is called with extra costs, in probes. Raises RuntimeCallError, or ValueError if the
+    port, address or command is unusable."""
     timeout = float(spec.get("timeoutSeconds") or 1)
     container = target.container
     if action := spec.get("exec"):
         static = {v["name"]: v.get("value") or "" for v in container.get("env") or ()}
         command = expand_all(action.get("command") or (), static)
-        charge(sum(map(len, command)) // EXEC_BYTES_PER_PROBE)
+        charge((size := sum(map(len, command))) // EXEC_BYTES_PER_PROBE)
+        if size > COMMAND_BYTES_MAX:
+            raise ValueError(f"the command is larger than {COMMAND_BYTES_MAX >> 10} KiB")
         try:
             done = await runtime.exec_sync(target.container_id, command, int(timeout))
         except RuntimeCallError as error:
             if error.timed_out:
-                return Outcome(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
+                return ProbeResult(False, f'command timed out: "{" ".join(command)}" timed out after {int(timeout)}s')
             raise
         charge((len(done.stdout) + len(done.stderr)) // EXEC_BYTES_PER_PROBE)
-        output = (done.stdout + done.stderr)[:BODY_BYTES_MAX].decode(errors="replace")
-        return Outcome(done.code == 0, output)
+        return ProbeResult(done.code == 0, exec_output(done))
     if action := spec.get("httpGet"):
         host, port = target_host(action, target.ip), resolve_port(action["port"], container)
         reached = await runtime.probe_tcp(host, port, timeout)
         if reached is not None:
-            return Outcome(reached, "")
+            return ProbeResult(reached, "")
         return await http_get(action, host, port, timeout, "kube-probe/1.34")
     if action := spec.get("tcpSocket"):
         port = resolve_port(action["port"], container)
         host = target_host(action, target.ip)
         reached = await runtime.probe_tcp(host, port, timeout)
-        return Outcome(reached, "") if reached is not None else await tcp_connect(host, port, timeout)
+        return ProbeResult(reached, "") if reached is not None else await tcp_connect(host, port, timeout)
     if action := spec.get("grpc"):
         reached = await runtime.probe_tcp(target.ip, action["port"], timeout)
         if reached is not None:
-            return Outcome(reached, "")
+            return ProbeResult(reached, "")
         return await grpc_health(target_host({}, target.ip), action["port"], action.get("service") or "", timeout)
     raise ValueError(f"missing probe handler for {container['name']}")

@@ -27,7 +27,7 @@ from knarr.kits.text.gofmt import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
 from ..runtime import Container, ContainerState, Sandbox
-from .observed import CrashBackoff, Failure, Observed, Rejection, deleting
+from .observed import CrashBackoff, Failure, ObservedState, Rejection, is_deleting
 from .podspec import CONTAINER_HASH, container_hash
 from .resources import is_sidecar
 from .status import has_init_failed, next_restart_count, restart_count, should_restart
@@ -59,24 +59,19 @@ class RemoveSandbox:
 
 @dataclass(frozen=True)
 class StartContainer:
-    """restarts: the restart count to report. backoff: the back-off to remember when it starts."""
-
     name: str
-    restarts: int
-    backoff: CrashBackoff | None = None
+    restarts: int  # the restart count to report
+    backoff: CrashBackoff | None = None  # It is remembered when the container starts.
 
 
 @dataclass(frozen=True)
 class KillContainer:
-    """message: for the Killing event. grace: in seconds, including the preStop hook's time. held: after the hook, the
-    signal waits as long as decisions say so, but not beyond the grace period."""
-
     id: str
     name: str
-    grace: int
-    message: str
+    grace: int  # seconds, including the preStop hook
+    message: str  # for the Event `Killing`
     reason: str = ""
-    held: bool = False
+    held: bool = False  # The signal waits for other containers, but not beyond the grace period.
 
 
 @dataclass(frozen=True)
@@ -114,25 +109,32 @@ Action = (
 
 @dataclass(frozen=True)
 class Decision:
-    """actions: to start now. waiting: states of containers that are in back-off. wake_at: wall seconds."""
-
     actions: tuple[Action, ...] = ()
-    waiting: Mapping[str, Failure] = field(default_factory=dict)
-    wake_at: float = math.inf
+    waiting: Mapping[str, Failure] = field(default_factory=dict)  # the states of containers in back-off
+    wake_at: float = math.inf  # Unix time
+
+
+@dataclass
+class _Plan:
+    """A Decision that is being built."""
+
+    actions: list[Action]
+    waiting: dict[str, Failure]
+    wake_at: float
 
 
 def grace_seconds(pod: Mapping[str, Any]) -> int:
     """The grace period for the end of the pod."""
     metadata = pod["metadata"]
-    value = metadata.get("deletionGracePeriodSeconds") if deleting(pod) else None
+    value = metadata.get("deletionGracePeriodSeconds") if is_deleting(pod) else None
     if value is None:
         value = pod["spec"].get("terminationGracePeriodSeconds")
     return 30 if value is None else int(value)
 
 
-def step(pod: Mapping[str, Any], observed: Observed, now: float) -> Decision:
-    """now: wall seconds."""
-    if deleting(pod) or observed.gone or observed.rejection is not None:
+def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decision:
+    """`now` is the Unix time."""
+    if is_deleting(pod) or observed.gone or observed.rejection is not None:
         return _end(pod, observed)
     status = pod.get("status") or {}
     if status.get("phase") in ("Succeeded", "Failed"):
@@ -160,9 +162,9 @@ def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace:
     return tuple(KillContainer(c.id, n, grace, f"Stopping container {n}", held=n in held) for n, c in alive)
 
 
-def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
-    """Containers first, then sandboxes; empty when all have stopped."""
-    grace = 1 if observed.gone and not deleting(pod) else grace_seconds(pod)
+def _stop(pod: Mapping[str, Any], observed: ObservedState) -> tuple[Action, ...]:
+    """Stop the containers first, and then the sandboxes. Returns nothing when all have stopped."""
+    grace = 1 if observed.gone and not is_deleting(pod) else grace_seconds(pod)
     if observed.rejection is not None and observed.rejection.grace is not None:
         grace = min(grace, observed.rejection.grace)
     if observed.shutdown_grace is not None:
@@ -171,22 +173,24 @@ def _stop(pod: Mapping[str, Any], observed: Observed) -> tuple[Action, ...]:
     return kills or tuple(StopSandbox(s.id) for s in observed.sandboxes if s.ready or s.id in observed.dead)
 
 
-def _end(pod: Mapping[str, Any], observed: Observed) -> Decision:
+def _end(pod: Mapping[str, Any], observed: ObservedState) -> Decision:
     if stops := _stop(pod, observed):
         return Decision(stops)
     if not observed.cleaned:
         return Decision((Cleanup(),))
-    if deleting(pod) or observed.gone:
+    if is_deleting(pod) or observed.gone:
         return Decision((Forget(),))
     return Decision()
 
 
-def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) -> Decision:
+def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     newest = observed.sandboxes[0] if observed.sandboxes else None
     usable = newest is not None and newest.ready and (bool(newest.ips) or bool(spec.get("hostNetwork")))
     # If a container has outlived its sandbox, its address is no longer the pod's.
-    strays = [(n, c) for n, c in observed.all_running() if newest is None or not usable or not _inside(newest, c)]
+    strays = [
+        (n, c) for n, c in observed.all_running() if newest is None or not usable or not _is_in_sandbox(newest, c)
+    ]
     if kills := _kill(pod, strays, grace_seconds(pod)):
         return Decision(kills, wake_at=wake)
     stale = [s for s in observed.sandboxes if s.ready and (s is not newest or not usable)]
@@ -197,62 +201,49 @@ def _run(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) ->
         return Decision(tuple(StopSandbox(s.id) for s in stale), wake_at=wake)
     if not usable:
         return _new_sandbox(pod, observed, now, wake)
-    actions: list[Action] = list(_prune(observed))
-    waiting: dict[str, Failure] = {}
-    initialized, init_actions, wake_init, waits = _init(pod, observed, now)
-    actions += init_actions
-    waiting |= waits
-    wake = min(wake, wake_init)
-    if not initialized and _failed_init(pod, observed):
-        return Decision((*_prune(observed), *_end(pod, observed).actions), waiting, wake)
+    plan = _Plan(_prune(observed), {}, wake)
+    initialized = _plan_init_containers(pod, observed, now, plan)
+    if not initialized and _init_failed_for_good(pod, observed):
+        return Decision((*_prune(observed), *_end(pod, observed).actions), plan.waiting, plan.wake_at)
     # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
     for container in spec.get("ephemeralContainers") or ():
-        if observed.newest(container["name"]) is None:
-            more, at, wait = _start(pod, container, observed, now)
-            actions += more
-            wake = min(wake, at)
-            waiting |= wait
+        if observed.newest(container["name"]) is None and not observed.beyond_limit:
+            _plan_start(pod, container, observed, now, plan)
     if not initialized:
-        return Decision(tuple(actions), waiting, wake)
+        return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
     kept = 0
     held = False
     for container in spec["containers"]:
         name = container["name"]
         current = observed.newest(name)
         if current is not None and current.state is ContainerState.RUNNING:
-            kill = _why_kill(pod, container, current, observed)
+            kill = _kill_if_needed(pod, container, current, observed)
             kept += 1
             held = held or current.id in observed.hooks
             if kill is not None:
-                actions.append(kill)
+                plan.actions.append(kill)
             continue
         if should_restart(pod, container, current) or name in observed.restarting:
             kept += 1
             if held:
                 continue
-            more, at, wait = _start(pod, container, observed, now)
-            actions += more
-            wake = min(wake, at)
-            waiting |= wait
+            starts = _plan_start(pod, container, observed, now, plan)
             # Later containers may rely on the postStart hook having finished.
-            held = bool(more) and bool((container.get("lifecycle") or {}).get("postStart"))
+            held = starts and bool((container.get("lifecycle") or {}).get("postStart"))
     if kept == 0:
         # All containers are done, so sidecars and the sandbox are not needed any more.
-        end = _end(pod, observed)
-        return Decision(
-            (*(a for a in actions if isinstance(a, RemoveContainer | RemoveSandbox)), *end.actions), {}, wake
-        )
-    return Decision(tuple(actions), waiting, wake)
+        return Decision((*_prune(observed), *_end(pod, observed).actions), {}, plan.wake_at)
+    return Decision(tuple(plan.actions), plan.waiting, plan.wake_at)
 
 
-def _new_sandbox(pod: Mapping[str, Any], observed: Observed, now: float, wake: float) -> Decision:
+def _new_sandbox(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: float) -> Decision:
     spec = pod["spec"]
     attempt = max((s.attempt for s in observed.sandboxes), default=-1) + 1
     policy = spec.get("restartPolicy", "Always")
     if observed.containers and attempt:
         done = [c for c in spec["containers"] if not should_restart(pod, c, observed.newest(c["name"]))]
         began = any(observed.newest(c["name"]) is not None for c in spec["containers"])
-        if policy == "Never" and len(done) < len(spec["containers"]) and not _failed_init(pod, observed):
+        if policy == "Never" and len(done) < len(spec["containers"]) and not _init_failed_for_good(pod, observed):
             return Decision((Reject(SANDBOX_LOST),))
         if policy == "Never" or (began and len(done) == len(spec["containers"])):
             return Decision(_end(pod, observed).actions, wake_at=wake)
@@ -263,55 +254,48 @@ def _new_sandbox(pod: Mapping[str, Any], observed: Observed, now: float, wake: f
     return Decision((CreateSandbox(attempt),), wake_at=wake)
 
 
-def _inside(sandbox: Sandbox, container: Container) -> bool:
+def _is_in_sandbox(sandbox: Sandbox, container: Container) -> bool:
     return container.sandbox_id in ("", sandbox.id)
 
 
-def _init(
-    pod: Mapping[str, Any], observed: Observed, now: float
-) -> tuple[bool, list[Action], float, dict[str, Failure]]:
-    """(whether the main containers may start, actions, wake, waiting) for the init containers, in order."""
+def _plan_init_containers(pod: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan) -> bool:
+    """Plan the init containers in order. Returns whether the main containers may start."""
     spec = pod["spec"]
-    actions: list[Action] = []
-    waiting: dict[str, Failure] = {}
-    wake = math.inf
     main_began = any(
-        (c := observed.newest(m["name"])) is not None and _inside(observed.sandboxes[0], c) for m in spec["containers"]
+        (c := observed.newest(m["name"])) is not None and _is_in_sandbox(observed.sandboxes[0], c)
+        for m in spec["containers"]
     )
     for container in spec.get("initContainers") or ():
         name = container["name"]
         current = observed.newest(name)
-        fresh = current is not None and _inside(observed.sandboxes[0], current)
+        fresh = current is not None and _is_in_sandbox(observed.sandboxes[0], current)
         running = fresh and current is not None and current.state is ContainerState.RUNNING
         if is_sidecar(container):
             if running and current is not None:
-                kill = _why_kill(pod, container, current, observed)
+                kill = _kill_if_needed(pod, container, current, observed)
                 if kill is not None:
-                    actions.append(kill)
+                    plan.actions.append(kill)
                 probe = observed.probes.get(current.id)
                 started = probe.started if probe is not None else "startupProbe" not in container
                 if (started and current.id not in observed.hooks) or main_began:
                     continue
-                return False, actions, wake, waiting
-            more, at, wait = _start(pod, container, observed, now)
-            actions += more
-            wake = min(wake, at)
-            waiting |= wait
+                return False
+            _plan_start(pod, container, observed, now, plan)
             if main_began:
                 continue
-            return False, actions, wake, waiting
+            return False
         if main_began:
             continue
         if running:
-            return False, actions, wake, waiting
+            return False
         has_exited = fresh and current is not None and current.state is ContainerState.EXITED
         if has_exited and not has_init_failed(pod, name, observed):
             continue
         if fresh and current is not None and not should_restart_init(pod, current):
-            return False, actions, wake, waiting
-        more, at, wait = _start(pod, container, observed, now)
-        return False, [*actions, *more], min(wake, at), waiting | wait
-    return True, actions, wake, waiting
+            return False
+        _plan_start(pod, container, observed, now, plan)
+        return False
+    return True
 
 
 def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
@@ -321,7 +305,7 @@ def should_restart_init(pod: Mapping[str, Any], current: Container) -> bool:
     return bool(pod["spec"].get("restartPolicy", "Always") != "Never")
 
 
-def _failed_init(pod: Mapping[str, Any], observed: Observed) -> bool:
+def _init_failed_for_good(pod: Mapping[str, Any], observed: ObservedState) -> bool:
     for container in pod["spec"].get("initContainers") or ():
         current = observed.newest(container["name"])
         if is_sidecar(container) or current is None or current.state is not ContainerState.EXITED:
@@ -331,8 +315,8 @@ def _failed_init(pod: Mapping[str, Any], observed: Observed) -> bool:
     return False
 
 
-def _why_kill(
-    pod: Mapping[str, Any], container: Mapping[str, Any], current: Container, observed: Observed
+def _kill_if_needed(
+    pod: Mapping[str, Any], container: Mapping[str, Any], current: Container, observed: ObservedState
 ) -> KillContainer | None:
     name = container["name"]
     probe = observed.probes.get(current.id)
@@ -352,20 +336,22 @@ def _why_kill(
     return KillContainer(current.id, name, grace, message, reason)
 
 
-def _start(
-    pod: Mapping[str, Any], container: Mapping[str, Any], observed: Observed, now: float
-) -> tuple[list[Action], float, dict[str, Failure]]:
-    """Start it now, or return until when it waits."""
+def _plan_start(
+    pod: Mapping[str, Any], container: Mapping[str, Any], observed: ObservedState, now: float, plan: _Plan
+) -> bool:
+    """Add the container's start to the plan, or its wait. Returns whether it starts now."""
     name, metadata = container["name"], pod["metadata"]
     if not observed.volumes_ready:
         # Sandbox and volumes are created concurrently; a container needs both.
-        return [], math.inf, {}
+        return False
     failure = observed.failures.get(name)
     if failure is not None and now < failure.retry_at:
-        return [], failure.retry_at, {}
+        plan.wake_at = min(plan.wake_at, failure.retry_at)
+        return False
     newest = observed.newest(name)
     if newest is None:
-        return [StartContainer(name, next_restart_count(pod, name))], math.inf, {}
+        plan.actions.append(StartContainer(name, next_restart_count(pod, name)))
+        return True
     held = observed.backoffs.get(name)
     finished = newest.finished_at / 1e9 if newest.finished_at else now
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:
@@ -374,13 +360,16 @@ def _start(
         where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
         text = f"back-off {duration(int(held.delay))} restarting failed container={name} pod={where}"
         until = finished + held.delay
-        return [], until, {name: Failure("CrashLoopBackOff", text, until)}
+        plan.waiting[name] = Failure("CrashLoopBackOff", text, until)
+        plan.wake_at = min(plan.wake_at, until)
+        return False
     else:
         backoff = CrashBackoff(min(held.delay * 2, CRASH_BACKOFF_LAST), now)
-    return [StartContainer(name, restart_count(newest) + 1, backoff)], math.inf, {}
+    plan.actions.append(StartContainer(name, restart_count(newest) + 1, backoff))
+    return True
 
 
-def _prune(observed: Observed) -> list[Action]:
+def _prune(observed: ObservedState) -> list[Action]:
     """Obsolete records: all but the newest two of each container, and old sandboxes without containers."""
     actions: list[Action] = []
     used: set[str] = set()

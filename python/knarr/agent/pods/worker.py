@@ -21,31 +21,31 @@ from knarr.kits.tasks import Backoff, describe_error, supervise
 from .. import metrics
 from ..node.pressure import EMPTY_DIR_LIMIT, is_critical
 from ..runtime import Container, ContainerState, Sandbox
-from ..volumes import unused
-from ..volumes.disk_queue import SCANNERS, in_disk_thread
+from ..volumes import unused_volumes
+from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from . import interrupted, limits
 from . import step as steps
-from .actions import History, PodActions
+from .actions import ContainerHistory, PodActions
 from .admission import demands
-from .observed import Observed, ProbeState, Rejection, deleting
-from .podspec import every_container, pod_dir, referenced
+from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_finished
+from .podspec import every_container, pod_dir
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
 from .shared import Shared
-from .status import OWNED, pod_status
+from .status import OWNED_CONDITIONS, pod_status
 
 log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
 BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
-"""A decision looks at all containers. While more actions than this run, one decision serves several of their ends."""
+"""A decision reads all containers. With more running actions than this, their completions are handled in batches."""
 SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
 
 
 class PodWorker(PodActions):
-    """`update` and the `saw_*` methods bring news; `run` works until the pod is gone."""
+    """`update` and the `on_*` methods pass in changes. `run` works until the pod is gone."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class PodWorker(PodActions):
         self._outdated_volumes: set[str] = set()
         self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
         self._usage_due = 0.0
-        self._beyond_limit = self._size.excess if self.ended or deleting(pod) else ""
+        self._beyond_limit = self._size.excess if self.ended or is_deleting(pod) else ""
         self.demands = demands(pod)
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self._status: dict[str, Any] = dict(pod.get("status") or {})
@@ -68,23 +68,32 @@ class PodWorker(PodActions):
         self._stopped = asyncio.Event()
         is_pending = self._status.get("phase", "Pending") == "Pending"
         self._pending_since = time.monotonic() if is_pending else None
-        # What keeps the worker busy, in a kubelet's words, and since when.
+        # The current operation and its start time, for kubelet's metric of pod workers.
         self._operation: tuple[str, float] | None = ("create", time.monotonic())
 
     @property
     def ended(self) -> bool:
-        """Whether what it held is free: it has ended, or its object is gone, however long its containers take to
-        follow. The scheduler gives it away at the same moment."""
-        return self._gone or (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed")
+        """Whether the pod has finished or is gone from the API. The scheduler then reuses its resources, even if its
+        containers are still stopping."""
+        return self._gone or is_finished(self.pod)
 
-    # News
+    @property
+    def is_settled(self) -> bool:
+        """Whether the pod has finished, and there is nothing to do until it is deleted."""
+        return (
+            self._cleaned
+            and self._reporter.is_idle
+            and not (self._running_actions or self._gone or is_deleting(self.pod))
+        )
+
+    # Inputs
 
     def update(self, pod: dict[str, Any]) -> None:
-        """Another revision of the object."""
-        self._reporter.seen(pod)
-        before, self.pod = self.pod, (pod := self._resizer.view(pod))
-        others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED]
-        ours = [c for c in self._status.get("conditions") or () if c["type"] in OWNED]
+        """Accept a new revision of the pod."""
+        self._reporter.on_update(pod)
+        before, self.pod = self.pod, (pod := self._resizer.update_pod(pod))
+        others = [c for c in (pod.get("status") or {}).get("conditions") or () if c["type"] not in OWNED_CONDITIONS]
+        ours = [c for c in self._status.get("conditions") or () if c["type"] in OWNED_CONDITIONS]
         self._status["conditions"] = [*ours, *others]
         changed = any(before["metadata"].get(k) != pod["metadata"].get(k) for k in ("labels", "annotations"))
         if before["spec"] != pod["spec"] or changed:
@@ -98,16 +107,15 @@ class PodWorker(PodActions):
         images = {c["name"]: c.get("image") for c in every_container(before)}
         for container in every_container(self.pod):
             if container.get("image") != images.get(name := container["name"]):
-                self._histories[name] = History(restarting=self._histories[name].restarting)
+                self._histories[name] = ContainerHistory(restarting=self._histories[name].restarting)
 
     def _spec_changed(self) -> None:
-        self._wanted = referenced(self.pod)
         self._size = limits.PodSize(self.pod)
         self.demands = demands(self.pod)
         self._volumes.update(self._context())
         self._volumes_due = 0.0
 
-    def deleted(self) -> None:
+    def on_deleted(self) -> None:
         """The object is no longer in the API."""
         self._gone = True
         self._latch.set()
@@ -117,10 +125,10 @@ class PodWorker(PodActions):
         self._latch.set()
 
     def evict(self, signal: str, message: str, disruption: bool = False) -> None:
-        """End the pod at once, for the node's sake, unless it is critical. signal: what it used too much of."""
+        """Terminate the pod at once, unless it is critical. `signal` names the resource that it used too much of."""
         if self._rejection is None and not is_critical(self.pod):
             metrics.EVICTIONS.increment(signal)
-            self._tell("Warning", "Evicted", message)
+            self._record_event("Warning", "Evicted", message)
             self.reject(Rejection("Evicted", message, EVICTION_GRACE_SECONDS, disruption))
 
     async def shut_down(self, grace_max: int) -> None:
@@ -132,24 +140,24 @@ class PodWorker(PodActions):
             try:
                 await asyncio.to_thread(interrupted.write, pod_dir(self._shared.facts(), self.pod), self._interrupted)
             except OSError as error:
-                log.warning("could not record the interrupted containers: pod=%s error=%s", self.name, error)
+                log.warning("could not record the interrupted containers", extra={"pod": self.name, "error": error})
         self._shutdown_grace = grace_max
         self._cancel("start", "sandbox")
         self._latch.set()
         await self._stopped.wait()
 
-    async def reported(self) -> None:
+    async def flush_status(self) -> None:
         """Wait until the API server has the pod's status."""
-        await self._reporter.flushed()
+        await self._reporter.flush()
 
     async def remove_dead(self) -> None:
-        """The records of a pod that has ended, with what its containers wrote: the disk is short."""
-        if (self.pod.get("status") or {}).get("phase") in ("Succeeded", "Failed"):
+        """Remove the containers of a finished pod, to free disk space."""
+        if is_finished(self.pod):
             for container in [c for c in self.containers.values() if c.state is ContainerState.EXITED]:
                 await self._remove_container(container.id)
 
     def objects_changed(self) -> None:
-        """A ConfigMap or Secret the pod uses is there, or different, or gone."""
+        """Handle the creation, change or deletion of a ConfigMap or Secret that the pod uses."""
         self._volumes_due = 0.0
         for history in self._histories.values():
             if history.failure is not None and history.failure.reason == "CreateContainerConfigError":
@@ -159,9 +167,9 @@ class PodWorker(PodActions):
     # The loop
 
     async def run(self) -> None:
-        """Until the pod is gone from the API and the node. Cancelled: containers go on, tasks end."""
-        TENANT.set(self.pod["metadata"]["namespace"])
-        if self.sandboxes:
+        """Run until the pod is gone from the API and the node. Cancelling this leaves the containers running."""
+        TENANT.set(self.namespace)
+        if self.has_started() and not self.ended:
             self._size.adopt(self._shared.pools)
         self._tasks.supervise(f"pod/{self.name}/status", self._reporter.run, critical=False)
         try:
@@ -185,38 +193,40 @@ class PodWorker(PodActions):
                     if self.finished:
                         break
                     wake = self._sync(clock())
-                if not self._doing:
+                if not self._running_actions:
                     self._end_operation()
                 await self._latch.wait(None if wake == math.inf else max(wake - clock(), 0.0) + 0.001)
-                if len(self._doing) > BATCH_ACTIONS:
-                    await asyncio.sleep(len(self._doing) * BATCH_SECONDS_PER_ACTION)
+                if len(self._running_actions) > BATCH_ACTIONS:
+                    await asyncio.sleep(len(self._running_actions) * BATCH_SECONDS_PER_ACTION)
             self._end_operation()
         except Exception as failure:
-            self._tell("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
+            self._record_event("Warning", "FailedSync", f"error syncing pod: {describe_error(failure)}")
             raise
 
     def _end_operation(self) -> None:
         if self._operation is not None:
             (kind, began), self._operation = self._operation, None
-            metrics.POD_WORKER.observe(time.monotonic() - began, "kill" if self._gone or deleting(self.pod) else kind)
+            metrics.POD_WORKER.observe(
+                time.monotonic() - began, "kill" if self._gone or is_deleting(self.pod) else kind
+            )
 
     def _sync(self, now: float) -> float:
         """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
         self._shared.logs.observe(self.pod, self.containers.values())
         if self._unread_messages():
             # A container's end is reported once, and the cleanup removes its files.
-            self._once("messages", "", self._read_messages)
+            self._spawn_once("messages", "", self._read_messages)
             return math.inf
-        wake = min(self._limits_step(now), self._resize_step(now), self._volumes_step(now))
+        wake = min(self._sync_limits(now), self._sync_resize(now), self._sync_volumes(now))
         decision = steps.step(self.pod, self._observe(), now)
         self._sync_probes()
-        self._show(decision, now)
+        self._report_status(decision, now)
         self._release_kills(decision.actions)
         for action in decision.actions:
             self.begin(action)
-        if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._doing):
+        if self._shutdown_grace is not None and not any(kind in ("kill", "stop") for kind, _ in self._running_actions):
             self._stopped.set()
-        return min(wake, decision.wake_at, self._usage_step(now))
+        return min(wake, decision.wake_at, self._sync_usage(now))
 
     def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
         super()._action_failed(key, error)
@@ -224,7 +234,7 @@ class PodWorker(PodActions):
             self._volumes_due = 0.0
 
     def _dead_sandboxes(self) -> frozenset[str]:
-        if ("sandbox", "") in self._doing:
+        if ("sandbox", "") in self._running_actions:
             return frozenset()  # the runtime may list the new one before it is ready
         return frozenset(s.id for s in self.sandboxes.values() if not s.ready) - self._stopped_sandboxes
 
@@ -234,7 +244,7 @@ class PodWorker(PodActions):
             return dict.fromkeys(self.containers, ProbeState(ready=False))
         return {cid: probes.state for cid, probes in self._probes()}
 
-    def _observe(self) -> Observed:
+    def _observe(self) -> ObservedState:
         by_name: dict[str, list[Container]] = {}
         for container in self.containers.values():
             shown = interrupted.as_failed(container) if container.id in self._interrupted else container
@@ -243,7 +253,7 @@ class PodWorker(PodActions):
             by_name.setdefault(container.name, []).append(shown)
         for found in by_name.values():
             found.sort(key=lambda c: (c.attempt, c.created_at), reverse=True)
-        return Observed(
+        return ObservedState(
             sandboxes=tuple(sorted(self.sandboxes.values(), key=lambda s: (s.attempt, s.created_at), reverse=True)),
             containers={name: tuple(found) for name, found in by_name.items()},
             probes=self._probe_states(),
@@ -251,8 +261,9 @@ class PodWorker(PodActions):
             backoffs={name: one.backoff for name, one in self._histories.items() if one.backoff},
             rejection=self._rejection,
             sandbox_retry_at=self._sandbox_retry_at,
-            volumes_ready=self._volume_errors == {} and not self._beyond_limit,
-            volumes_failed=bool(self._volume_errors or self._beyond_limit),
+            volumes_ready=self._volume_errors == {} and not self._is_blocked(),
+            volumes_failed=bool(self._volume_errors or self._is_blocked()),
+            beyond_limit=bool(self._beyond_limit),
             cleaned=self._cleaned,
             gone=self._gone,
             restarting=frozenset(name for name, one in self._histories.items() if one.restarting),
@@ -263,19 +274,19 @@ class PodWorker(PodActions):
             shutdown_grace=self._shutdown_grace,
         )
 
-    def _show(self, decision: steps.Decision, now: float) -> None:
-        """Compute the status and offer it; tell of back-offs that begin."""
+    def _report_status(self, decision: steps.Decision, now: float) -> None:
+        """Compute and report the status, and record an Event for each new back-off."""
         for name in decision.waiting:
-            if not self._histories[name].told_backoff:
-                self._histories[name].told_backoff = True
+            if not self._histories[name].backoff_reported:
+                self._histories[name].backoff_reported = True
                 metadata = self.pod["metadata"]
                 where = f"{metadata['name']}_{metadata['namespace']}({metadata['uid']})"
                 text = f"Back-off restarting failed container {name} in pod {where}"
-                self._tell("Warning", "BackOff", text, name)
+                self._record_event("Warning", "BackOff", text, name)
         observed = self._observe()
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
-        if self._beyond_limit and not self._has_begun():
+        if self._is_blocked():
             # An entry for each container might not fit into the object.
             phase = "Failed" if self._is_ending() else "Pending"
             self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
@@ -288,51 +299,56 @@ class PodWorker(PodActions):
         if not self._gone:
             self._reporter.offer(self._status)
 
-    def _has_begun(self) -> bool:
+    def has_started(self) -> bool:
         return bool(self.sandboxes or self._status.get("startTime"))
 
+    def _is_blocked(self) -> bool:
+        """A pod that has started may be older than a limit, so limits block only its new ephemeral containers."""
+        return bool(self._beyond_limit) and not self.has_started()
+
     def _is_ending(self) -> bool:
-        ended = self._gone or deleting(self.pod) or self._rejection is not None or self._cleaned
+        ended = self._gone or is_deleting(self.pod) or self._rejection is not None or self._cleaned
         return ended or self._status.get("phase") in ("Succeeded", "Failed")
 
     # Resources
 
-    def _limits_step(self, now: float) -> float:
-        """Beyond a limit, no sandbox or container starts, and those that run go on. Returns when to look again."""
+    def _sync_limits(self, now: float) -> float:
+        """Reserve the pod's part of its namespace's shares. Returns when to try again."""
         if self._is_ending():
             return math.inf
         before, self._beyond_limit = self._beyond_limit, self._size.reserve(self._shared.pools)
         if self._beyond_limit not in ("", before):
-            self._tell("Warning", limits.REASON, f"No container can start: {self._beyond_limit}")
+            what = "container" if self._is_blocked() else "ephemeral container"
+            self._record_event("Warning", limits.REASON, f"No {what} can start: {self._beyond_limit}")
         return now + SHARE_RETRY_SECONDS if self._beyond_limit and not self._size.excess else math.inf
 
-    def _resize_step(self, now: float) -> float:
-        """Take what the spec asks for if the node has it, and give it to the containers; returns when to look again."""
+    def _sync_resize(self, now: float) -> float:
+        """Allocate and apply a pending resize. Returns when to check again."""
         resizer = self._resizer
-        if self.ended or deleting(self.pod) or self._rejection is not None:
+        if self.ended or is_deleting(self.pod) or self._rejection is not None:
             return math.inf
-        pod = resizer.ask(self.pod, now)
+        pod = resizer.allocate(self.pod, now)
         if pod is not self.pod:
             self.pod = pod
             self._spec_changed()
-        behind = resizer.behind(self.pod, self.containers)
-        if ("resize", "") in self._doing or now < resizer.due:
+        outdated = resizer.outdated_containers(self.pod, self.containers)
+        if ("resize", "") in self._running_actions or now < resizer.due:
             return resizer.wake_at()
-        if any(("kill", container.id) in self._doing for _, container in behind):
+        if any(("kill", container.id) in self._running_actions for _, container in outdated):
             return math.inf  # the end of the kill wakes the worker
-        if behind:
-            self._spawn(("resize", ""), resizer.apply(self.pod, behind))
+        if outdated:
+            self._spawn(("resize", ""), resizer.apply(self.pod, outdated))
         elif resizer.progress is not None:
             self._spawn(("resize", ""), resizer.finish(self.pod))
         return resizer.wake_at()
 
     # Volumes
 
-    def _volumes_step(self, now: float) -> float:
-        """Set up or refresh what is due; returns when to look again."""
-        if self._is_ending() or self._size.excess or (self._beyond_limit and not self.sandboxes):
+    def _sync_volumes(self, now: float) -> float:
+        """Set up or refresh the volumes if that is due. Returns when to check again."""
+        if self._is_ending() or self._is_blocked():
             return math.inf
-        if ("volumes", "") in self._doing:
+        if ("volumes", "") in self._running_actions:
             return math.inf  # its end wakes the worker
         if now < self._volumes_due:
             return self._volumes_due
@@ -341,23 +357,27 @@ class PodWorker(PodActions):
         return math.inf
 
     def has_refreshed(self, volume: str) -> bool:
-        """Whether the volume has all changes that this worker has heard of, or is not updated any more."""
-        if self._size.excess:
-            return True
-        return self._volumes_due > 0 and ("volumes", "") not in self._doing and volume not in self._outdated_volumes
+        """Whether the volume has all changes that this worker has received."""
+        return (
+            self._volumes_due > 0
+            and ("volumes", "") not in self._running_actions
+            and volume not in self._outdated_volumes
+        )
 
     async def _setup_volumes(self) -> None:
         shared = self._shared
         await self._read_objects()
-        errors = await self._volumes.setup(unused(self.pod))
+        errors = await self._volumes.setup(unused_volumes(self.pod))
         self._outdated_volumes = set(errors)
         if not errors:
-            # what failed is tried again after a pause, its renewal, that may be overdue, with it
+            # After an error, the back-off decides instead. An overdue renewal would retry at once.
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())
         for name, message in errors.items():
             if self._volume_errors is None or self._volume_errors.get(name) != message:
-                self._tell("Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}')
-        if errors and self._volume_errors == {}:
+                self._record_event(
+                    "Warning", "FailedMount", f'MountVolume.SetUp failed for volume "{name}" : {message}'
+                )
+        if errors and (self._volume_errors == {} or all(map(self._volumes.is_ready, errors))):
             # Mounted volumes stay as they are while a source is missing: containers go on with the old content.
             errors = {}
             self._volumes_due = min(self._volumes_due, shared.clock() + VOLUME_RETRY_LAST)
@@ -367,16 +387,16 @@ class PodWorker(PodActions):
             self._volume_retry.reset()
         self._volume_errors = errors
 
-    def _usage_step(self, now: float) -> float:
+    def _sync_usage(self, now: float) -> float:
         if self._rejection is not None or self._gone or not self._volumes.limited():
             return math.inf
         if now >= self._usage_due:
             self._usage_due = now + USAGE_PERIOD_SECONDS
-            self._once("usage", "", self._check_usage)
+            self._spawn_once("usage", "", self._check_usage)
         return self._usage_due
 
     async def _check_usage(self) -> None:
-        over = await in_disk_thread(self._volumes.over_limit, SCANNERS)
+        over = await in_disk_thread(self._volumes.over_limit, SCAN_THREADS)
         if over is not None:
             text = f'Usage of EmptyDir volume "{over[0]}" exceeds the limit "{over[1]}". '
             self.evict(EMPTY_DIR_LIMIT, text)
@@ -384,7 +404,7 @@ class PodWorker(PodActions):
     # Probes
 
     def _probes(self) -> list[tuple[str, ContainerProbes]]:
-        """Those under way, by container id."""
+        """Return the running probes with their container ids."""
         return [(cid, run.probes) for cid, run in self._runs.items() if run.probes is not None]
 
     def _sync_probes(self) -> None:
@@ -404,13 +424,13 @@ class PodWorker(PodActions):
         for cid, (container, spec) in wanted.items():
             if self._runs[cid].probes is None:
                 self._runs[cid].probes = self._start_probes(container, spec)
-        if deleting(self.pod) or self._rejection is not None:
+        if is_deleting(self.pod) or self._rejection is not None:
             for _, probes in self._probes():
-                probes.only_readiness()
+                probes.stop_liveness_probes()
 
     def _start_probes(self, container: Container, spec: Mapping[str, Any]) -> ContainerProbes:
         def unhealthy(reason: str, text: str) -> None:
-            self._tell("Warning", reason, text, spec["name"])
+            self._record_event("Warning", reason, text, spec["name"])
 
         entries = (*(self._status.get("containerStatuses") or ()), *(self._status.get("initContainerStatuses") or ()))
         before: Mapping[str, Any] = next(

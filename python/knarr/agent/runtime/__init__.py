@@ -2,15 +2,16 @@
 
 Knows sandboxes, containers, images and their states. Does not know pod specs, the API or policy: `pods/step.py`
 decides what to start and when. Implementations: `cri` (any CRI endpoint), `docker`, and `hollow` (simulates
-containers). All of them must pass `tests/suites/test_runtime.py`.
+containers). All of them must pass `tests/cluster/agent/test_runtime.py`.
 
 Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in the CRI.
+The order of released fields is public, so add new fields after a `KW_ONLY` marker.
 """
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum
 from typing import Literal, Protocol
 
@@ -44,8 +45,8 @@ CgroupDriver = Literal["cgroupfs", "systemd"]
 
 
 class RuntimeCallError(Exception):
-    """The runtime refused or did not answer. `details`: its own words alone. `not_found`: the container, sandbox or
-    image does not exist."""
+    """A call failed or timed out. `details` is the runtime's message without a prefix. `not_found` means that the
+    container, sandbox or image does not exist."""
 
     def __init__(self, message: str, *, details: str = "", not_found: bool = False, timed_out: bool = False) -> None:
         super().__init__(message)
@@ -67,31 +68,30 @@ class ContainerState(Enum):
 
 @dataclass(frozen=True)
 class RuntimeInfo:
-    """name and version of the runtime; `network_ready` with the runtime's words when it is not. cgroup_driver: with
-    "systemd", a sandbox's cgroup_parent must be the path of a slice. recursive_readonly: its default handler supports
-    such mounts. selinux: it labels containers. strict_groups: it obeys supplementalGroupsPolicy."""
+    """The status and features of a runtime."""
 
     name: str
     version: str
     ready: bool = True
     network_ready: bool = True
-    message: str = ""
-    cgroup_driver: CgroupDriver = "cgroupfs"
-    recursive_readonly: bool = False
-    selinux: bool = False
-    strict_groups: bool = False
+    message: str = ""  # why it or its network is not ready
+    cgroup_driver: CgroupDriver = "cgroupfs"  # With "systemd", a cgroup_parent must be the path of a slice.
+    recursive_readonly: bool = False  # Its default handler supports such mounts.
+    selinux: bool = False  # It labels containers.
+    strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
 class Namespaces:
-    """host_*: share the node's. share_process: one PID namespace for the pod's containers. target: the container whose
-    PID namespace this one joins."""
+    """The Linux namespaces that a container shares with the host or with other containers."""
 
     host_network: bool = False
     host_pid: bool = False
     host_ipc: bool = False
-    share_process: bool = False
-    target: str = ""
+    share_process: bool = False  # The pod's containers have one PID namespace.
+    target: str = ""  # the id of the container whose PID namespace this one joins
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -104,12 +104,12 @@ class PortMapping:
 
 @dataclass(frozen=True)
 class Limits:
-    """What cgroups enforce. cpu_shares 2..262144; cpu_quota in us per cpu_period, memory in bytes, 0 for none."""
+    """The values of a cgroup. 0 means no limit."""
 
-    cpu_shares: int = 0
-    cpu_quota: int = 0
+    cpu_shares: int = 0  # 2 to 262144
+    cpu_quota: int = 0  # microseconds per cpu_period
     cpu_period: int = 0
-    memory: int = 0
+    memory: int = 0  # bytes
     oom_score_adj: int = 0
     unified: Mapping[str, str] = field(default_factory=dict)
 
@@ -126,10 +126,9 @@ class SELinuxLabel:
 
 @dataclass(frozen=True)
 class Security:
-    """user/group: numeric ids, None leaves the image's. seccomp: "RuntimeDefault", "Unconfined" or "Localhost:PATH".
-    apparmor: the same with "Localhost:NAME", or "" to let the runtime decide."""
+    """The security settings of a container or sandbox."""
 
-    user: int | None = None
+    user: int | None = None  # None keeps the image's user.
     group: int | None = None
     username: str = ""
     supplemental_groups: tuple[int, ...] = ()
@@ -139,11 +138,12 @@ class Security:
     no_new_privs: bool = False
     add_capabilities: tuple[str, ...] = ()
     drop_capabilities: tuple[str, ...] = ()
-    seccomp: str = "Unconfined"
+    seccomp: str = "Unconfined"  # "RuntimeDefault", "Unconfined" or "Localhost:PATH"
     masked_paths: tuple[str, ...] = ()
     readonly_paths: tuple[str, ...] = ()
-    apparmor: str = ""
+    apparmor: str = ""  # like seccomp, with "Localhost:NAME"; "" lets the runtime decide
     selinux: SELinuxLabel | None = None
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -156,6 +156,7 @@ class Mount:
     propagation: str = "None"
     recursive_readonly: bool = False
     selinux_relabel: bool = False
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -188,6 +189,7 @@ class SandboxSpec:
     limits: Limits = Limits()
     runtime_handler: str = ""
     overhead: Limits = Limits()
+    _: KW_ONLY
 
 
 @earlier_order(
@@ -220,6 +222,7 @@ class ContainerSpec:
     security: Security = Security()
     namespaces: Namespaces = Namespaces()
     block_volumes: tuple[Device, ...] = ()
+    _: KW_ONLY
 
     @property
     def all_devices(self) -> tuple[Device, ...]:
@@ -267,16 +270,16 @@ class Container:
 
 @dataclass(frozen=True)
 class Image:
-    """id: the digest of its configuration; user: what its USER says, split into a number or a name. pinned: the
-    runtime needs it."""
+    """An image in the runtime. Its USER is in either `uid` or `username`."""
 
-    id: str
+    id: str  # the digest of its configuration
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     size: int = 0
     uid: int | None = None
     username: str = ""
-    pinned: bool = False
+    pinned: bool = False  # It must not be removed.
+    _: KW_ONLY
 
 
 @dataclass(frozen=True)
@@ -288,16 +291,17 @@ class ExecResult:
 
 @dataclass(frozen=True)
 class ContainerStats:
-    """cpu in ns of CPU time since the start, and as billionths of a core now; memory (working set, rss) and the
-    writable layer in bytes."""
+    """The usage of one container. Sizes are in bytes."""
 
     id: str
     at: int
-    cpu_ns: int
+    cpu_ns: int  # the CPU time since its start
     working_set: int
     rss: int
-    writable: int
-    nano_cores: int = 0
+    writable: int  # the size of its writable layer
+    nano_cores: int = 0  # the current CPU usage, in billionths of a core
+    _: KW_ONLY
+    writable_inodes: int = 0
 
 
 @dataclass(frozen=True)
@@ -308,7 +312,7 @@ class Filesystem:
 
 
 class Runtime(Protocol):
-    """Every call raises RuntimeCallError. Stop and remove of what does not exist succeed."""
+    """Every call raises RuntimeCallError. Stopping or removing something that does not exist succeeds."""
 
     async def info(self) -> RuntimeInfo: ...
     async def run_sandbox(self, spec: SandboxSpec) -> str: ...
@@ -319,7 +323,7 @@ class Runtime(Protocol):
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str: ...
     async def start_container(self, container_id: str) -> None: ...
     async def update_container(self, container_id: str, limits: Limits) -> None:
-        """Other limits for a container that runs; 0 leaves a value as it is."""
+        """Change the limits of a running container. A value of 0 is left unchanged."""
         ...
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None: ...
@@ -340,11 +344,11 @@ class Runtime(Protocol):
     async def image_filesystem(self) -> Filesystem | None: ...
     async def stats(self) -> Sequence[ContainerStats]: ...
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:
-        """None: connect yourself. A runtime whose pods have no network answers for them."""
+        """Simulate a probe of a pod without a network. Returns None if the caller must connect itself."""
         ...
 
     def events(self) -> AsyncIterator[str]:
-        """Ids of containers whose task ended; ends (StopAsyncIteration) where the runtime tells no events."""
+        """Yield the ids of containers that exit. Ends at once if the runtime has no events."""
         ...
 
     async def close(self) -> None: ...

@@ -37,13 +37,14 @@ from . import (
     Security,
 )
 from ._cri import cri_pb2 as pb
+from .cri_exec import ExecClient
 from .disk import flush_images
 from .grpc import translate
 
 log = logging.getLogger(__name__)
 
 CALL_SECONDS = 120.0
-"""Any call but pulls and stops: kubelet's --runtime-request-timeout."""
+"""The timeout of all calls except pulls and stops, like kubelet's --runtime-request-timeout."""
 INFO_SECONDS = 30.0
 PULL_SECONDS = 4 * 3600.0
 """The CRI reports no progress of a pull. containerd 1.7 and later end a stalled one themselves."""
@@ -67,6 +68,7 @@ class CriRuntime:
     def __init__(self, endpoint: str, pod_uids: Callable[[], Iterable[str]] | None = None) -> None:
         self._pod_uids = pod_uids
         self._channel = unix_channel(endpoint)
+        self._exec = ExecClient(endpoint)
         services = pb.DESCRIPTOR.services_by_name
         self._runtime = Service(self._channel, services["RuntimeService"], translate)
         self._images = Service(self._channel, services["ImageService"], translate)
@@ -135,19 +137,19 @@ class CriRuntime:
         return str((await self._call("RunPodSandbox", request, 240.0)).pod_sandbox_id)
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
-        """Where the pod's network namespace is hidden by a mount, it is freed first."""
+        """If a mount hides the pod's network namespace, remove that first."""
         request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
         try:
-            await self._forgiving("StopPodSandbox", request)
+            await self._call_ignoring_not_found("StopPodSandbox", request)
         except RuntimeCallError as error:
-            if not (path := netns.stuck(str(error))):
+            if not (path := netns.hidden_file_in(str(error))):
                 raise
-            log.info("network namespace freed: path=%s", path)
-            await asyncio.to_thread(netns.free, path)
-            await self._forgiving("StopPodSandbox", request)
+            log.info("network namespace freed", extra={"path": path})
+            await asyncio.to_thread(netns.remove_hidden, path)
+            await self._call_ignoring_not_found("StopPodSandbox", request)
 
     async def remove_sandbox(self, sandbox_id: str) -> None:
-        await self._forgiving("RemovePodSandbox", pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id))
+        await self._call_ignoring_not_found("RemovePodSandbox", pb.RemovePodSandboxRequest(pod_sandbox_id=sandbox_id))
 
     async def sandbox(self, sandbox_id: str) -> Sandbox:
         s = (await self._call("PodSandboxStatus", pb.PodSandboxStatusRequest(pod_sandbox_id=sandbox_id))).status
@@ -174,10 +176,10 @@ class CriRuntime:
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None:
         request = pb.StopContainerRequest(container_id=container_id, timeout=grace_seconds)
-        await self._forgiving("StopContainer", request, grace_seconds + CALL_SECONDS)
+        await self._call_ignoring_not_found("StopContainer", request, grace_seconds + CALL_SECONDS)
 
     async def remove_container(self, container_id: str) -> None:
-        await self._forgiving("RemoveContainer", pb.RemoveContainerRequest(container_id=container_id))
+        await self._call_ignoring_not_found("RemoveContainer", pb.RemoveContainerRequest(container_id=container_id))
 
     async def container(self, container_id: str) -> Container:
         s = (await self._call("ContainerStatus", pb.ContainerStatusRequest(container_id=container_id))).status
@@ -224,8 +226,7 @@ class CriRuntime:
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
         request = pb.ExecSyncRequest(container_id=container_id, cmd=command, timeout=timeout_seconds)
         limit = timeout_seconds + CALL_SECONDS if timeout_seconds else None
-        answer = await self._call("ExecSync", request, limit)
-        return ExecResult(answer.exit_code, answer.stdout, answer.stderr)
+        return await self._exec.run(request, limit)
 
     async def exec_url(
         self, container_id: str, command: Sequence[str], *, tty: bool, stdin: bool, stdout: bool, stderr: bool
@@ -255,6 +256,7 @@ class CriRuntime:
                 working_set=s.memory.working_set_bytes.value,
                 rss=s.memory.rss_bytes.value,
                 writable=s.writable_layer.used_bytes.value,
+                writable_inodes=s.writable_layer.inodes_used.value,
                 nano_cores=s.cpu.usage_nano_cores.value,
             )
             async for s in self._list("ListContainerStats", "stats", None)
@@ -307,13 +309,13 @@ class CriRuntime:
     # Events
 
     async def events(self) -> AsyncIterator[str]:
-        """Container ids. containerd is asked by its own service: its CRI answers Unimplemented up to 1.6."""
+        """Use containerd's own event service if there is one, because its CRI has no events up to 1.6."""
         filters = ['topic=="/tasks/exit",namespace==k8s.io', 'topic=="/tasks/oom",namespace==k8s.io']
         request = events_pb2.SubscribeRequest(filters=filters)
         try:
             async for envelope in self._events.stream("Subscribe", request):
                 ended = task_events_pb2.TaskExit.FromString(envelope.event.value)
-                # An exec's end (a probe's, say) carries the exec's own id; only the task's end is an event here.
+                # The exit of an exec, such as a probe, has its own id and is ignored.
                 if ended.id in ("", ended.container_id):
                     yield ended.container_id
             return
@@ -329,9 +331,10 @@ class CriRuntime:
                 raise
 
     async def close(self) -> None:
+        await self._exec.close()
         await self._channel.close()
 
-    async def _forgiving(self, method: str, request: Any, timeout_seconds: float = CALL_SECONDS) -> None:
+    async def _call_ignoring_not_found(self, method: str, request: Any, timeout_seconds: float = CALL_SECONDS) -> None:
         try:
             await self._call(method, request, timeout_seconds)
         except RuntimeCallError as error:

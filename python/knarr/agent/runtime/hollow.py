@@ -46,8 +46,9 @@ CPU_USED, MEMORY_USED = Fraction(1, 1000), Fraction(8 << 20)
 
 
 class HollowRuntime:
-    """cluster_cidr: where addresses are taken from, in turn; they reach nobody. node: its name says where to begin, so
-    that the pods of few nodes differ. annotations(uid): those that a pod has now, None where it is not known."""
+    """cluster_cidr: the range of the pods' addresses, which are not reachable.
+    node: its name selects the first address, so that nodes rarely overlap.
+    annotations: returns a pod's current annotations by uid, or None."""
 
     def __init__(
         self,
@@ -56,9 +57,9 @@ class HollowRuntime:
         annotations: Callable[[str], Mapping[str, str] | None] = lambda uid: None,
     ) -> None:
         self._annotations = annotations
-        self._used: dict[str, tuple[int, int]] = {}  # by container: when last asked, CPU time until then
+        self._used: dict[str, tuple[int, int]] = {}  # each container's last sample time and CPU time
         self._sandboxes: dict[str, Sandbox] = {}
-        self._taken: set[tuple[str, int]] = set()  # uid and attempt of each
+        self._taken: set[tuple[str, int]] = set()  # each sandbox's pod uid and attempt
         self._containers: dict[str, Container] = {}
         self._ends: dict[str, tuple[float, int]] = {}
         self._events: asyncio.Queue[str] = asyncio.Queue()
@@ -111,7 +112,7 @@ class HollowRuntime:
         return self._sandboxes[sandbox_id]
 
     async def sandboxes(self, labels: Mapping[str, str] | None = None) -> Sequence[Sandbox]:
-        return [replace(s, ips=()) for s in self._sandboxes.values() if _has(s.labels, labels)]
+        return [replace(s, ips=()) for s in self._sandboxes.values() if _matches_labels(s.labels, labels)]
 
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str:
         if not (await self.sandbox(sandbox_id)).ready:
@@ -129,7 +130,7 @@ class HollowRuntime:
             annotations=dict(spec.annotations),
             log_path=spec.log_path,
         )
-        ends = _ends(spec, sandbox)
+        ends = _planned_exit(spec, sandbox)
         if ends is not None:
             self._ends[made.id] = ends
         self._containers[made.id] = made
@@ -172,7 +173,7 @@ class HollowRuntime:
         return self._containers[container_id]
 
     async def containers(self, labels: Mapping[str, str] | None = None) -> Sequence[Container]:
-        return [c for c in self._containers.values() if _has(c.labels, labels)]
+        return [c for c in self._containers.values() if _matches_labels(c.labels, labels)]
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
         if (await self.container(container_id)).state is not ContainerState.RUNNING:
@@ -236,8 +237,8 @@ class HollowRuntime:
         return
 
 
-def _ends(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None:
-    """After how many seconds a container ends, and how; None: when it is stopped."""
+def _planned_exit(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None:
+    """Return the seconds until a container exits, and its exit code. None means that it runs until it is stopped."""
     if spec.role == "init":
         return 0.0, 0
     code = sandbox.annotations.get(EXIT_CODE)
@@ -250,12 +251,12 @@ def _ends(spec: ContainerSpec, sandbox: SandboxSpec) -> tuple[float, int] | None
 
 
 def _amount(annotations: Mapping[str, str], name: str, usual: Fraction) -> Fraction:
-    """What an annotation says, if it is a quantity."""
+    """Return the quantity in an annotation, or the default if it is missing or invalid."""
     try:
         return max(quantity(annotations[name]), Fraction(0)) if name in annotations else usual
     except ValueError:
         return usual
 
 
-def _has(labels: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
+def _matches_labels(labels: Mapping[str, str], wanted: Mapping[str, str] | None) -> bool:
     return all(labels.get(k) == v for k, v in (wanted or {}).items())

@@ -13,8 +13,8 @@ from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from .access import Access, Asker
-from .handlers import Chunks, Handlers, Upgrade, Whole
+from .access import Access, UserInfo
+from .handlers import Chunks, Handlers, Response, Upgrade
 from .shares import StreamShares, pod_namespace, tenant_of
 
 if TYPE_CHECKING:
@@ -30,7 +30,7 @@ _TEXT = "text/plain; charset=utf-8"
 
 
 class Bridge:
-    """`call` is what the core invokes, on any thread; everything else happens in the loop it was made in."""
+    """The core invokes `call` on any thread. Everything else runs in the event loop that created the bridge."""
 
     def __init__(self, handlers: Handlers, access: Access) -> None:
         self._handlers, self._access = handlers, access
@@ -62,22 +62,22 @@ class Bridge:
             if not isinstance(answer, Upgrade):  # a session goes on in the core, which closes its call
                 self._streams.release(call)
 
-    async def _handle(self, call: Any) -> Whole | Chunks | Upgrade:
+    async def _handle(self, call: Any) -> Response | Chunks | Upgrade:
         request = call.request
         query: dict[str, list[str]] = {}
         for name, value in request.query:
             query.setdefault(name, []).append(value)
-        asker = Asker(request.user.name, tuple(request.user.groups))
+        asker = UserInfo(request.user.name, tuple(request.user.groups))
         if (denied := await self._access.check(asker, request.headers, request.method, request.path)) is not None:
-            return Whole(denied.code, _TEXT, denied.message.encode())
+            return Response(denied.code, _TEXT, denied.message.encode())
         if (namespace := pod_namespace(request.path)) and not self._streams.admit(namespace, call):
-            return Whole(429, _TEXT, b"the limit of logs and sessions for one namespace on this node is reached")
+            return Response(429, _TEXT, b"the limit of logs and sessions for one namespace on this node is reached")
         TENANT.set(tenant_of(request.path, request.query))
         return await self._handlers.handle(request.method, request.path, query)
 
-    async def _send(self, call: Any, answer: Whole | Chunks | Upgrade) -> None:
+    async def _send(self, call: Any, answer: Response | Chunks | Upgrade) -> None:
         match answer:
-            case Whole(code, content_type, body):
+            case Response(code, content_type, body):
                 call.respond(code, content_type, body)
             case Upgrade(url):
                 call.proxy(url)
@@ -87,7 +87,7 @@ class Bridge:
                 try:
                     await pump(call, answer.chunks)
                 except OSError as error:
-                    log.info("a log ended early: error=%s", error)
+                    log.info("a log ended early", extra={"error": error})
                 finally:
                     call.end()
 
@@ -95,8 +95,8 @@ class Bridge:
         await self._tasks.close()
 
 
-def written(path: Path) -> int:
-    """When a file was written; 0 where it cannot be seen."""
+def _mtime_ns(path: Path) -> int:
+    """Returns 0 if the file cannot be read."""
     try:
         return path.stat().st_mtime_ns
     except OSError:
@@ -104,7 +104,7 @@ def written(path: Path) -> int:
 
 
 class NodeApi:
-    """The HTTPS server of the node, where the configuration asks for one."""
+    """The HTTPS server of the node. It starts only if a port and certificates are configured."""
 
     def __init__(self, config: AgentConfig, handlers: Handlers, access: Access) -> None:
         self._config, self._access, self._bridge = config, access, Bridge(handlers, access)
@@ -142,18 +142,18 @@ class NodeApi:
             self._server.revoke(host, valid_from)
 
     async def _renew(self, certificate: Path, reload: Callable[[], None]) -> None:
-        """New connections are shown the certificate that the file has by now."""
-        shown = written(certificate)
+        """Reload the certificate whenever its file changes."""
+        shown = _mtime_ns(certificate)
         while True:
             await asyncio.sleep(CERTIFICATE_CHECK_SECONDS)
-            if (now := written(certificate)) == shown:
+            if (now := _mtime_ns(certificate)) == shown:
                 continue
             try:
                 reload()
                 shown = now
                 report_healthy()
-            except (OSError, ValueError) as error:  # its key may be being written: the next look takes both
-                log.warning("could not load the renewed certificate: error=%s", error)
+            except (OSError, ValueError) as error:  # The key may not be written yet, so the next check retries.
+                log.warning("could not load the renewed certificate", extra={"error": error})
                 report_failure(f"could not load the renewed certificate: {error}")
 
     async def close(self) -> None:

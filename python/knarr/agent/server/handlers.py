@@ -3,12 +3,12 @@ sockets or TLS.
 
 | path | answer |
 | --- | --- |
-| /healthz, /configz, /pods, /runningpods, /stats/summary | Whole |
-| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Whole, in Prometheus' text format |
+| /healthz, /configz, /pods, /runningpods, /stats/summary | Response |
+| /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Response, as Prometheus text |
 | /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
-| /logs/PATH | Whole for a directory of the host's /var/log, Chunks for a file |
+| /logs/PATH | Response for a directory of the host's /var/log, Chunks for a file |
 | /logSearch | Chunks: lines of the log store, as JSON |
-| /volumes/NAME/remove | Whole: removes the folder of a released `local-path` volume (POST) |
+| /volumes/NAME/remove | Response: removes the folder of a released `local-path` volume (POST) |
 | /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
@@ -35,9 +35,9 @@ from ..host import disk_io
 from ..host.cgroups import Cgroups
 from ..local_volumes import LocalVolumes
 from ..log_store.search import CONTENT_TYPE, TooManySearches
-from ..node.status import Machine
+from ..node.machine import Machine, read_cpu_ns
 from ..pods.container_start import log_path
-from ..pods.podspec import AGENT, NodeFacts, cgroup, every_container
+from ..pods.podspec import AGENT_LABEL, NodeFacts, cgroup, every_container
 from ..runtime import Container, ContainerState, Runtime, RuntimeCallError, Sandbox
 from ..volumes import in_disk_thread
 from . import host_logs, metrics
@@ -48,15 +48,15 @@ from .metrics import NodeUsage, PodUsage
 log = logging.getLogger(__name__)
 
 Query = Mapping[str, Sequence[str]]
-RELEASED = "released.knarr.dev/"
-"""Followed by a volume's name: the annotation of the Node by which the provisioner permits its removal."""
+RELEASED_PREFIX = "released.knarr.dev/"
+"""The provisioner permits a volume's removal by annotating the Node with this prefix and the volume's name."""
 _ACCEPT_POST = ("attach", "exec", "portForward", "stats", "volumes")
-WAITING = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
-"""What is said in place of a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
+WAITING_MESSAGES = {"ErrImagePull": "image can't be pulled", "ImagePullBackOff": "trying and failing to pull image"}
+"""These texts replace a waiting container's reason. Source: kubelet_pods.go, validateContainerLogStatus."""
 
 
 @dataclass(frozen=True)
-class Whole:
+class Response:
     code: int
     content_type: str
     body: bytes
@@ -64,15 +64,13 @@ class Whole:
 
 @dataclass(frozen=True)
 class Chunks:
-    """The body comes in pieces; the first is there before the head is sent, so that errors still can be."""
-
     content_type: str
     chunks: AsyncIterator[bytes]
 
 
 @dataclass(frozen=True)
 class Upgrade:
-    """Pass the client's request on to this URL, bytes both ways."""
+    """Proxy the client's connection to this URL."""
 
     url: str
 
@@ -89,10 +87,11 @@ class PodView(Protocol):
         """By container, kind of probe and result."""
         ...
 
+    async def volume_statistics(self) -> list[dict[str, Any]]: ...
+
 
 class Handlers:
-    """pods(): the workers. machine(): the last measurement. own_metrics(): /metrics without the volumes. volumes:
-    those of the class `local-path`."""
+    """`own_metrics` renders /metrics without the volumes. `load_pod` finds a pod that has no worker."""
 
     def __init__(
         self,
@@ -102,6 +101,13 @@ class Handlers:
         machine: Callable[[], Machine],
         own_metrics: Callable[[], str],
         volumes: LocalVolumes,
+        *,
+        configz: Mapping[str, Any] | None = None,
+        sandbox_image: str = "",
+        cgroups: Cgroups | None = None,
+        read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None,
+        load_pod: Callable[[str, str], Awaitable[PodView | None]] | None = None,
+        search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None,
     ) -> None:
         self._runtime, self._facts, self._pods = runtime, facts, pods
         self._machine, self._own_metrics = machine, own_metrics
@@ -109,16 +115,13 @@ class Handlers:
         self._started = time.time()
         self._health_checks = 0
         self._readers: WeakValueDictionary[str, Readers] = WeakValueDictionary()  # by namespace
-        self.configz: Mapping[str, Any] = {}
-        self.sandbox_image = "sandbox"  # a runtime that knarr did not start chooses its own
-        self.cgroups: Cgroups | None = None
-        self.read_node: Callable[[], Awaitable[Mapping[str, Any]]] | None = None
-        self.volume_statistics: Callable[[], Mapping[str, Awaitable[list[dict[str, Any]]]]] = dict  # by pod uid
-        self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None
-        self.search_logs: Callable[[LogQuery], AsyncIterator[bytes]] | None = None
+        self.configz, self.cgroups = configz or {}, cgroups
+        self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
+        self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
+        self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
 
-    async def handle(self, method: str, path: str, query: Query) -> Whole | Chunks | Upgrade:
-        """Never raises for what a client sent."""
+    async def handle(self, method: str, path: str, query: Query) -> Response | Chunks | Upgrade:
+        """An invalid request gets an error response, and never raises."""
         parts = segments(path)
         # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
         if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
@@ -129,12 +132,14 @@ class Handlers:
             return _text(404, str(error.args[0] if error.args else error))
         except ValueError as error:
             return _text(400, str(error))
+        except ApiError as error:
+            return _text(500, str(error))
         except TooManySearches as error:
             return _text(429, str(error))
         except RuntimeCallError as error:
             return _text(404 if error.not_found else 500, str(error))
 
-    async def _route(self, method: str, parts: list[str], query: Query) -> Whole | Chunks | Upgrade:
+    async def _route(self, method: str, parts: list[str], query: Query) -> Response | Chunks | Upgrade:
         match parts:
             case ["healthz"] | ["healthz", "ping"]:
                 self._health_checks += 1
@@ -165,11 +170,12 @@ class Handlers:
                 pods = [replace(pod, volumes=usage.get(pod.pod["metadata"]["uid"], ())) for pod in pods]
                 return _json(metrics.summary(self._node(pods), pods))
             case ["containerLogs", namespace, pod, container]:
-                return self._logs(self._pod(namespace, pod), container, query)
+                parked = await self._load_pod(namespace, pod) if self._load_pod is not None else None
+                return self._logs(parked or self._pod(namespace, pod), container, query)
             case ["logs", *rest] if self._facts().real:
                 entry = await in_disk_thread(lambda: host_logs.open_entry(host_logs.DIRECTORY, rest))
                 if isinstance(entry, bytes):
-                    return Whole(200, "text/html; charset=utf-8", entry)
+                    return Response(200, "text/html; charset=utf-8", entry)
                 return Chunks("text/plain; charset=utf-8", host_logs.read(entry))
             case ["logSearch"] if self.search_logs is not None:
                 params = [(name, value) for name, values in query.items() for value in values]
@@ -186,8 +192,8 @@ class Handlers:
         return _text(404, "404 page not found\n")
 
     async def _running_pods(self) -> list[dict[str, Any]]:
-        """What the runtime runs now, whatever the API says: the newest pod first, with its running containers."""
-        own = {AGENT: self._facts().instance}
+        """List the runtime's pods with their running containers, newest first."""
+        own = {AGENT_LABEL: self._facts().instance}
         sandboxes = await self._runtime.sandboxes(own)
         running: dict[str, list[dict[str, Any]]] = {each.id: [] for each in sandboxes}
         for each in await self._runtime.containers(own):
@@ -205,22 +211,22 @@ class Handlers:
         try:
             pods = await self._usage()
         except RuntimeCallError as error:
-            log.warning("could not read the containers' usage: error=%s", error)
+            log.warning("could not read the containers' usage", extra={"error": error})
             return [metrics.scrape_error(failed=True)]
         return metrics.resource(self._node(pods), pods)
 
     async def _volume_usage(self) -> dict[str, list[dict[str, Any]]]:
-        pending = self.volume_statistics()
+        pending = {view.pod["metadata"]["uid"]: view.volume_statistics() for view in self._pods()}
         return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
-    async def _remove_volume(self, name: str) -> Whole:
-        """The request alone is not enough, because many monitoring tools may use `nodes/proxy`."""
+    async def _remove_volume(self, name: str) -> Response:
+        """The Node must have the provisioner's annotation, because many monitoring tools may use `nodes/proxy`."""
         volumes = self._volumes
         if "/" in name or "\0" in name or name in ("", ".", ".."):
             raise ValueError(f"not a volume name: {name}")
         try:
             metadata = (await self.read_node())["metadata"] if self.read_node is not None else {}
-            if RELEASED + name in (metadata.get("annotations") or {}):
+            if RELEASED_PREFIX + name in (metadata.get("annotations") or {}):
                 await in_disk_thread(lambda: volumes.remove(name))
             elif await in_disk_thread(lambda: bool(volumes.record(name) or volumes.copies(name))):
                 return _text(403, f"volume {name} has not been released")
@@ -229,14 +235,14 @@ class Handlers:
         return _json({"kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success"})
 
     def _pod(self, namespace: str, name: str, uid: str = "") -> PodView:
-        def is_meant(view: PodView) -> bool:
+        def matches(view: PodView) -> bool:
             metadata = view.pod["metadata"]
             return (metadata["namespace"], metadata["name"]) == (namespace, name) and uid in ("", metadata["uid"])
 
-        found = [view for view in self._pods() if is_meant(view)]
+        found = [view for view in self._pods() if matches(view)]
         if not found:
             raise LookupError("pod does not exist")
-        # A deleted pod may still be on its way out when a newer one has its name.
+        # A deleted pod may still be terminating when a newer one has its name.
         return max(reversed(found), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
 
     def _container(self, view: PodView, name: str, previous: bool = False) -> Container:
@@ -245,7 +251,7 @@ class Handlers:
             raise LookupError(f'container "{name}" not found in pod "{metadata["name"]}"')
         where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
         if previous:
-            # What the status tells last of: while the next start is waited for, the one that ended just now.
+            # Follow `lastState`. During a back-off, it names the container that exited most recently.
             last = ((_status(view.pod, name).get("lastState") or {}).get("terminated") or {}).get("containerID") or ""
             found = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
             if not found:
@@ -255,16 +261,17 @@ class Handlers:
         if not found:
             reason = ((_status(view.pod, name).get("state") or {}).get("waiting") or {}).get("reason")
             reason = str(reason or "ContainerCreating")
-            raise ValueError(f"{where} is waiting to start: {WAITING.get(reason, reason)}")
+            raise ValueError(f"{where} is waiting to start: {WAITING_MESSAGES.get(reason, reason)}")
         return max(found, key=lambda c: (c.attempt, c.created_at))
 
     def _logs(self, view: PodView, name: str, query: Query) -> Chunks:
         flat = {k: v[-1] for k, v in query.items() if v}
         options = LogOptions.parse(flat, time.time())
         container = self._container(view, name, flat.get("previous", "") in ("true", "1"))
+        containers = view.containers  # The stream must not keep the whole pod in memory.
 
         async def running() -> bool:
-            known = view.containers.get(container.id)
+            known = containers.get(container.id)
             return known is not None and known.state is ContainerState.RUNNING
 
         path = log_path(self._facts(), view.pod, container)
@@ -317,7 +324,7 @@ class Handlers:
         return found
 
     async def _usage(self, details: bool = False) -> list[PodUsage]:
-        """Of all pods; details: of their cgroups and networks too."""
+        """Measure all pods. `details` adds the counters of their containers' cgroups and of their networks."""
         by_id = {s.id: s for s in await self._runtime.stats()}
         found = []
         for view in self._pods():
@@ -325,9 +332,9 @@ class Handlers:
             used = [(c, by_id[i]) for i, c in view.containers.items() if i in by_id]
             usage = PodUsage(view.pod, used, ready.id if ready else "", cgroup(view.pod, self._facts()))
             found.append(replace(usage, sandbox_image=self.sandbox_image))
-        if not details or self.cgroups is None:
+        if self.cgroups is None:
             return found
-        return await asyncio.to_thread(_with_details, self.cgroups, found)
+        return await asyncio.to_thread(_add_cgroup_counters, self.cgroups, found, details)
 
     def _node(self, pods: Sequence[PodUsage]) -> NodeUsage:
         """A hollow node uses what its pods do: others share the machine."""
@@ -337,7 +344,7 @@ class Handlers:
             at=time.time_ns(),
             started_at=int(self._started * 1e9),
             cpus=machine.cpus,
-            cpu_ns=int(node_cpu_seconds() * 1e9) if facts.real else sum(pod.cpu_ns for pod in pods),
+            cpu_ns=read_cpu_ns() if facts.real else sum(pod.cpu_ns for pod in pods),
             memory=machine.memory,
             working_set=machine.memory - machine.memory_available if facts.real else sum(p.working_set for p in pods),
             disk=machine.disk,
@@ -345,14 +352,19 @@ class Handlers:
             pids=machine.pids,
             pids_max=machine.pids_max,
             rss=machine.memory_rss if facts.real else sum(pod.rss for pod in pods),
+            memory_used=machine.memory_used if facts.real else sum(pod.working_set for pod in pods),
+            nano_cores=machine.nano_cores if facts.real else sum(pod.nano_cores for pod in pods),
         )
 
 
-def _with_details(cgroups: Cgroups, pods: Sequence[PodUsage]) -> list[PodUsage]:
+def _add_cgroup_counters(cgroups: Cgroups, pods: list[PodUsage], details: bool) -> list[PodUsage]:
+    pods = [replace(pod, cgroup_cpu_ns=cgroups.cpu_ns(pod.cgroup), cgroup_read_at=time.time_ns()) for pod in pods]
+    if not details:
+        return pods
     return [
         replace(
             pod,
-            accounts={c.id: cgroups.accounts(f"{pod.cgroup}/{c.id}") for c, _ in pod.containers},
+            counters={c.id: cgroups.counters(f"{pod.cgroup}/{c.id}") for c, _ in pod.containers},
             interfaces=()
             if pod.pod["spec"].get("hostNetwork") or not pod.sandbox
             else cgroups.interfaces(f"{pod.cgroup}/{pod.sandbox}"),
@@ -368,27 +380,17 @@ def _status(pod: Mapping[str, Any], name: str) -> Mapping[str, Any]:
     return next((entry for field in lists for entry in status.get(field) or () if entry["name"] == name), {})
 
 
-def node_cpu_seconds() -> float:
-    """CPU time the machine has used since it started: user, nice, system, irq, softirq, steal."""
-    import os
-
-    with open("/proc/stat") as file:
-        fields = [int(word) for word in file.readline().split()[1:9]]
-    used = sum(fields) - fields[3] - fields[4]
-    return used / os.sysconf("SC_CLK_TCK")
+def _text(code: int, text: str) -> Response:
+    return Response(code, "text/plain; charset=utf-8", text.encode())
 
 
-def _text(code: int, text: str) -> Whole:
-    return Whole(code, "text/plain; charset=utf-8", text.encode())
+def _json(value: Any) -> Response:
+    return Response(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
 
 
-def _json(value: Any) -> Whole:
-    return Whole(200, "application/json", json.dumps(value, separators=(",", ":")).encode())
-
-
-def _pod_list(items: Sequence[Mapping[str, Any]]) -> Whole:
+def _pod_list(items: Sequence[Mapping[str, Any]]) -> Response:
     return _json({"kind": "PodList", "apiVersion": "v1", "metadata": {}, "items": items})
 
 
-def _metrics(text: str) -> Whole:
-    return Whole(200, prometheus.CONTENT_TYPE, text.encode())
+def _metrics(text: str) -> Response:
+    return Response(200, prometheus.CONTENT_TYPE, text.encode())

@@ -33,7 +33,7 @@ BLOCK_BYTES = 64 << 10
 FOLLOW_SECONDS = 0.1
 """How often a followed file is checked, with a stat(2)."""
 CHECKS_PER_SECOND_MAX = 500
-"""Of all followed files of a namespace."""
+"""The limit applies to all followed files of a namespace together."""
 SETTLE_SECONDS = 2.0
 """containerd writes what it has buffered to the old file after it has opened the new one. The store waits as long."""
 _FRACTION_DIGITS = 9
@@ -42,12 +42,10 @@ _STAMP = "%Y%m%d-%H%M%S"
 
 @dataclass(frozen=True)
 class LogOptions:
-    """since: RFC 3339 text to which the lines' times are compared, or "". tail, limit_bytes: None for no limit."""
-
     follow: bool = False
     timestamps: bool = False
-    tail: int | None = None
-    since: str = ""
+    tail: int | None = None  # None means all lines.
+    since: str = ""  # an RFC 3339 time, or ""
     limit_bytes: int | None = None
 
     @staticmethod
@@ -94,7 +92,7 @@ def _utc(stamp: bytes) -> str:
 
 
 def parse_line(line: bytes) -> tuple[bytes, bytes] | None:
-    """(time, content, with its newline unless it is a partial line); None for an invalid line."""
+    """Return a line's time and content, or None if it is invalid. A partial line has no newline."""
     if line.startswith(b"{"):
         return _docker_line(line)
     parts = line.rstrip(b"\n").split(b" ", 3)
@@ -145,7 +143,7 @@ def last_lines(path: Path, lines: int) -> list[bytes]:
         return [parsed[1] for line in file if (parsed := parse_line(line)) is not None]
 
 
-class _Cut:
+class _LineFilter:
     """Filters and formats lines for the response: times, since, limit."""
 
     def __init__(self, options: LogOptions) -> None:
@@ -183,7 +181,7 @@ class _Cut:
 
 
 class Readers:
-    """The open logs of one namespace. They share one thread, and the more they are, the less often each is checked."""
+    """The open logs of one namespace. They share one thread and one rate of checks."""
 
     def __init__(self) -> None:
         self.disk = DiskQueue()
@@ -194,7 +192,7 @@ async def read(
     path: Path, options: LogOptions, running: Callable[[], Awaitable[bool]], readers: Readers | None = None
 ) -> AsyncIterator[bytes]:
     """The chunks of the response. running(): whether the container is still writing. Raises FileNotFoundError."""
-    cut, readers = _Cut(options), readers or Readers()
+    cut, readers = _LineFilter(options), readers or Readers()
     file: BinaryIO = path.open("rb")
     readers.count += 1
     try:
@@ -218,7 +216,7 @@ async def read(
             if not alive:
                 return
             idle += 1
-            replaced = _replaced(path, file)
+            replaced = _open_if_rotated(path, file)
             if replaced is not None:
                 file.close()
                 file, cut.rest = replaced, b""
@@ -229,7 +227,7 @@ async def read(
         file.close()
 
 
-def _replaced(path: Path, file: BinaryIO) -> BinaryIO | None:
+def _open_if_rotated(path: Path, file: BinaryIO) -> BinaryIO | None:
     """The file that has this name now, if it is a different one (after a rotation)."""
     try:
         if os.stat(path).st_ino == os.fstat(file.fileno()).st_ino:
@@ -239,7 +237,7 @@ def _replaced(path: Path, file: BinaryIO) -> BinaryIO | None:
         return None
 
 
-def is_due(path: Path, max_bytes: int, now: float) -> bool:
+def needs_rotation(path: Path, max_bytes: int, now: float) -> bool:
     """Whether the log is full, and the runtime has finished the previous file, which a rotation compresses."""
     renamed = (each for each in path.parent.glob(f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
     return path.stat().st_size >= max_bytes and all(abs(now - f.stat().st_ctime) >= SETTLE_SECONDS for f in renamed)

@@ -13,7 +13,7 @@ from typing import Any, Literal
 from knarr.kits.prometheus import Family, Labels, Sample, gauge
 from knarr.kits.text.quantity import amount, milli, whole
 
-from ..host.cgroups import Accounts, Interface
+from ..host.cgroups import CgroupCounters, Interface
 from ..host.disk_io import DiskIo
 from ..pods.observed import timestamp
 from ..pods.podspec import every_container
@@ -31,17 +31,16 @@ _VOLUME_METRICS = {
 
 @dataclass(frozen=True)
 class PodUsage:
-    """accounts: by container id; interfaces: none for pods in the host's network. sandbox: its id. volumes:
-    entries of the stats summary."""
-
     pod: Mapping[str, Any]
     containers: Sequence[tuple[Container, ContainerStats]]
-    sandbox: str = ""
+    sandbox: str = ""  # its id
     cgroup: str = ""
-    accounts: Mapping[str, Accounts] = field(default_factory=dict)
-    interfaces: Sequence[Interface] = ()
-    volumes: Sequence[Mapping[str, Any]] = ()
+    counters: Mapping[str, CgroupCounters] = field(default_factory=dict)  # by container id
+    interfaces: Sequence[Interface] = ()  # Pods in the host's network have none.
+    volumes: Sequence[Mapping[str, Any]] = ()  # entries of the stats summary
     sandbox_image: str = ""
+    cgroup_cpu_ns: int = 0  # Unlike the sum of the containers, it does not fall when one restarts.
+    cgroup_read_at: int = 0
 
     @property
     def labels(self) -> dict[str, str]:
@@ -50,7 +49,11 @@ class PodUsage:
 
     @property
     def cpu_ns(self) -> int:
-        return sum(stats.cpu_ns for _, stats in self.containers)
+        return self.cgroup_cpu_ns or sum(stats.cpu_ns for _, stats in self.containers)
+
+    @property
+    def nano_cores(self) -> int:
+        return sum(stats.nano_cores for _, stats in self.containers)
 
     @property
     def working_set(self) -> int:
@@ -62,18 +65,18 @@ class PodUsage:
 
     @property
     def at(self) -> int:
-        return max((stats.at for _, stats in self.containers), default=0)
+        return self.cgroup_read_at or max((stats.at for _, stats in self.containers), default=0)
 
 
 @dataclass(frozen=True)
 class NodeUsage:
-    """Bytes, counts; cpu_ns since the machine started; at: nanoseconds since the epoch."""
+    """Sizes are in bytes, and times in nanoseconds since the epoch."""
 
     name: str
     at: int
     started_at: int
     cpus: int
-    cpu_ns: int
+    cpu_ns: int  # the CPU time since the boot
     memory: int
     working_set: int
     disk: int
@@ -81,6 +84,8 @@ class NodeUsage:
     pids: int
     pids_max: int
     rss: int
+    memory_used: int
+    nano_cores: int
 
 
 def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
@@ -147,28 +152,14 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
             at = stats.at
             seconds = stats.cpu_ns / 1e9
             total = {**labels, "cpu": "total"}
-            add(
-                "container_cpu_usage_seconds_total",
-                "counter",
-                "Cumulative cpu time consumed in seconds",
-                total,
-                seconds,
-                at,
-            )
-            add(
-                "container_memory_working_set_bytes",
-                "gauge",
-                "Current working set in bytes",
-                labels,
-                stats.working_set,
-                at,
-            )
+            add("container_cpu_usage_seconds_total", "counter", "Cumulative CPU time in seconds", total, seconds, at)
+            add("container_memory_working_set_bytes", "gauge", "Working set in bytes", labels, stats.working_set, at)
             add("container_memory_rss", "gauge", "Size of RSS in bytes", labels, stats.rss, at)
             add("container_fs_usage_bytes", "gauge", "Bytes of the writable layer", labels, stats.writable, at)
             start = container.started_at / 1e9
             add("container_start_time_seconds", "gauge", "Start time, seconds since 1970", labels, start, at)
             add("container_last_seen", "gauge", "Last time a container was seen", labels, at / 1e9, at)
-            if (accounts := pod.accounts.get(container.id)) is not None:
+            if (accounts := pod.counters.get(container.id)) is not None:
                 add("container_memory_usage_bytes", "gauge", "Memory in use with caches", labels, accounts.memory, at)
                 add("container_memory_cache", "gauge", "Bytes of page cache memory", labels, accounts.cache, at)
                 periods, cut = accounts.periods, accounts.throttled_periods
@@ -243,11 +234,11 @@ def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
         "node": {
             "nodeName": node.name,
             "startTime": timestamp(node.started_at),
-            "cpu": {"time": now, "usageCoreNanoSeconds": node.cpu_ns},
+            "cpu": {"time": now, "usageNanoCores": node.nano_cores, "usageCoreNanoSeconds": node.cpu_ns},
             "memory": {
                 "time": now,
                 "availableBytes": node.memory - node.working_set,
-                "usageBytes": node.working_set,
+                "usageBytes": max(node.memory_used, node.working_set),
                 "workingSetBytes": node.working_set,
                 "rssBytes": node.rss,
             },
@@ -265,20 +256,16 @@ def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
 
 def _pod_summary(pod: PodUsage) -> dict[str, Any]:
     metadata, at = pod.pod["metadata"], timestamp(pod.at)
-    told: dict[str, Any] = {
+    entry: dict[str, Any] = {
         "podRef": {k: metadata[k] for k in ("name", "namespace", "uid")},
         "startTime": (pod.pod.get("status") or {}).get("startTime"),
         "containers": [_container_summary(c, s) for c, s in pod.containers],
-        "cpu": {
-            "time": at,
-            "usageNanoCores": sum(s.nano_cores for _, s in pod.containers),
-            "usageCoreNanoSeconds": pod.cpu_ns,
-        },
+        "cpu": {"time": at, "usageNanoCores": pod.nano_cores, "usageCoreNanoSeconds": pod.cpu_ns},
         "memory": {"time": at, "workingSetBytes": pod.working_set, "rssBytes": pod.rss},
         "ephemeral-storage": {"time": at, "usedBytes": sum(s.writable for _, s in pod.containers)},
     }
     if pod.volumes:
-        told["volume"] = [{"time": at, **volume} for volume in pod.volumes]
+        entry["volume"] = [{"time": at, **volume} for volume in pod.volumes]
     if pod.interfaces:
         counted = [
             {
@@ -290,8 +277,8 @@ def _pod_summary(pod: PodUsage) -> dict[str, Any]:
             }
             for i in pod.interfaces
         ]
-        told["network"] = {"time": at, **counted[0], "interfaces": counted}
-    return told
+        entry["network"] = {"time": at, **counted[0], "interfaces": counted}
+    return entry
 
 
 def _container_summary(container: Container, stats: ContainerStats) -> dict[str, Any]:

@@ -22,11 +22,12 @@ from ..pods.podspec import subpath as wanted_subpath
 from ..pools import Pools
 from ..runtime import Device, Mount
 from . import measure, nested, propagation, subpath
-from .base import Budget, Context, File, Token, TokenSource, Volume, VolumeError
+from .base import Budget, Context, File, Token, TokenSource, Volume
 from .claim import Claim
 from .csi.volume import CsiVolume
-from .disk_queue import WRITERS, DiskQueue, in_disk_thread
+from .disk_queue import WRITE_THREADS, DiskQueue, in_disk_thread
 from .empty_dir import EmptyDir
+from .errors import VolumeError
 from .files import PLUGINS, FilesVolume
 from .host_path import HostPath
 from .nfs import Nfs
@@ -43,6 +44,8 @@ __all__ = [
     "teardown",
 ]
 
+ACCOUNT_VOLUME_PREFIX, ACCOUNT_ENTRIES_MAX = "kube-api-access-", 100
+"""The ServiceAccount's volume has a budget of its own, so that other volumes cannot block its token's renewal."""
 SMALL_VOLUME_BYTES = 16 << 10
 """Up to this size a volume needs no room in its namespace's share, so that tokens are always renewed."""
 
@@ -51,7 +54,7 @@ class MountLost(ConfigError):
     """The source of a volume has gone since its setup. The message is that of a FailedMount event."""
 
 
-def make(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
+def create_volume(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
     """Raises VolumeError for an unsupported volume type."""
     name = volume["name"]
     for kind in PLUGINS:
@@ -74,7 +77,7 @@ def make(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
     raise VolumeError(f"no volume plugin matched: {', '.join(k for k in volume if k != 'name')}")
 
 
-def unused(pod: Mapping[str, Any]) -> set[str]:
+def unused_volumes(pod: Mapping[str, Any]) -> set[str]:
     """The volumes that no container mounts, and whose sources therefore need not exist. Claims are always needed: the
     scheduler requires them too."""
     mounted = {mount["name"] for container in every_container(pod) for mount in container.get("volumeMounts") or ()}
@@ -88,45 +91,48 @@ class PodVolumes:
 
     def __init__(self, context: Context, pools: Pools | None = None) -> None:
         self._context, self._pools = context, pools or Pools()
-        self._propagated = propagation.requested(context.pod)
+        self._propagated = propagation.propagated_volumes(context.pod)
         self._volumes: dict[str, Volume | FilesVolume] = {}
         self._ready: set[str] = set()
         self.disk = DiskQueue()
 
     def update(self, context: Context) -> None:
         """Set a new revision of the same pod. The next setup checks the volumes again."""
-        self._context, self._propagated = context, propagation.requested(context.pod)
+        self._context, self._propagated = context, propagation.propagated_volumes(context.pod)
         for volume in context.pod["spec"].get("volumes") or ():
             if isinstance(self._volumes.get(volume["name"]), FilesVolume):
-                self._volumes[volume["name"]] = make(volume, context)
+                self._volumes[volume["name"]] = create_volume(volume, context)
 
     async def setup(self, skip: Collection[str] = ()) -> dict[str, str]:
         """Create or refresh the volumes concurrently, except those named in `skip`. Returns error messages by volume
         name; empty if all are ready."""
         spec = [volume for volume in self._context.pod["spec"].get("volumes") or () if volume["name"] not in skip]
-        budget = Budget(self._pools)
+        budget, account_budget = Budget(self._pools), Budget(self._pools, entries_max=ACCOUNT_ENTRIES_MAX)
         async with budget.computing():
             reserved = nested.directories(self._context.pod)
 
-        async def one(volume: Mapping[str, Any]) -> str | None:
+        async def set_up(volume: Mapping[str, Any]) -> str | None:
             name = volume["name"]
             try:
                 with measure.operation("volume_mount", lambda: [self._plugin(volume)]):
                     if name not in self._volumes:
-                        self._volumes[name] = make(volume, self._context)
+                        self._volumes[name] = create_volume(volume, self._context)
                     made = self._volumes[name]
                     if isinstance(made, FilesVolume):
-                        await self._write(name, made, reserved.get(name, ()), budget)
+                        is_account = name.startswith(ACCOUNT_VOLUME_PREFIX)
+                        await self._write(name, made, reserved.get(name, ()), account_budget if is_account else budget)
                     else:
                         await made.fetch(budget)
                         if self._context.files:
                             await self.disk.run(made.setup)
             except (VolumeError, ConfigError, OSError, ValueError) as error:  # ValueError: a null byte in a path
+                if isinstance(failed := self._volumes.get(name), FilesVolume) and failed.has_files():
+                    self._ready.add(name)  # An earlier run of the agent wrote them, perhaps under other limits.
                 return str(error)
             self._ready.add(name)
             return None
 
-        results = await asyncio.gather(*(one(volume) for volume in spec))
+        results = await asyncio.gather(*(set_up(volume) for volume in spec))
         return {v["name"]: error for v, error in zip(spec, results, strict=True) if error is not None}
 
     async def _write(self, name: str, volume: FilesVolume, reserved: Collection[nested.Parts], budget: Budget) -> None:
@@ -138,13 +144,13 @@ class PodVolumes:
             share = f"at most {pool.share >> 20} MiB"
             raise VolumeError(f"the namespace has used up its share of this node's files from API objects ({share})")
         if self._context.files:
-            await self.disk.run(partial(volume.write, files, reserved), WRITERS)
+            await self.disk.run(partial(volume.write, files, reserved), WRITE_THREADS)
 
     def _holder(self, name: str) -> tuple[str, tuple[Path, str]]:
         return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
 
     def release(self) -> None:
-        """Give the room of the removed files back to the namespace."""
+        """Return the size of the removed files to the namespace's share."""
         for name in self._volumes:
             self._pools.file_bytes.set(*self._holder(name), 0)
 
@@ -180,11 +186,14 @@ class PodVolumes:
         source = made.source if isinstance(made, Claim) else volume
         return measure.plugin_name(source, lambda driver: csi is not None and csi.registered(driver) is not None)
 
+    def is_ready(self, name: str) -> bool:
+        return name in self._ready
+
     def renew_at(self) -> float:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)
 
     def over_limit(self) -> tuple[str, str] | None:
-        """(volume, its limit) of an emptyDir that exceeds its sizeLimit. Scans the folders, so do not call it often."""
+        """Return the name and sizeLimit of an emptyDir that exceeds it. This scans directories, so it is slow."""
         for volume in self._context.pod["spec"].get("volumes") or ():
             made = self._volumes.get(volume["name"])
             limit = made.usage_limit() if made is not None else None
@@ -203,8 +212,7 @@ class PodVolumes:
     def container_mounts(
         self, container: Mapping[str, Any], sources: Sources, others: Sequence[Mount] = ()
     ) -> tuple[Mount, ...]:
-        """Prepare the volume mounts of a container. others: its mounts that are not volumes; they end the result.
-        Blocks. Raises ConfigError."""
+        """Prepare the volume mounts of a container, and append `others` to them. Blocks. Raises ConfigError."""
         made = []
         variables = cache(lambda: environment(self._context.pod, container, sources))
         root_of = cache(self._root)
@@ -268,7 +276,7 @@ class PodVolumes:
         if not context.mounts or isinstance(volume, HostPath) or name not in self._propagated:
             return volume.path
         try:
-            return propagation.shared(volume.path, context.pod_dir / "volume-shared" / name)
+            return propagation.ensure_shared_mount(volume.path, context.pod_dir / "volume-shared" / name)
         except OSError as error:
             raise ConfigError(f'cannot prepare mount propagation for volume "{name}": {error}') from None
 

@@ -3,22 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Hashable, Mapping
-from dataclasses import dataclass
+from dataclasses import KW_ONLY, dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from knarr._released import earlier_order
 
 from ..local_volumes import LocalVolumes
 from ..pods.env import Sources
 from ..pools import Pools
-
-if TYPE_CHECKING:
-    from .csi.manager import CsiManager
-
-
-class VolumeError(Exception):
-    """A volume cannot be set up. The message is the last part of a FailedMount event."""
+from .csi.manager import CsiManager
+from .errors import VolumeError
 
 
 class File(NamedTuple):
@@ -30,14 +25,15 @@ class File(NamedTuple):
 
 
 class Budget:
-    """What the files of a pod's API volumes may still use. Items can repeat a key any number of times, and the agent
-    writes the files, outside the pod's limits."""
+    """Limits the files of a pod's API volumes. Items can repeat a key any number of times, and the files do not count
+    against the pod's own limits, because the agent writes them."""
 
     BYTES_MAX = 256 << 20
     BYTES_PER_FILE = 1 << 10
     ENTRIES_MAX = 20_000
 
-    def __init__(self, pools: Pools) -> None:
+    def __init__(self, pools: Pools, entries_max: int = ENTRIES_MAX) -> None:
+        self._entries_max = entries_max
         self.computing = pools.loop_seconds.computing
         self._left, self._entries = self.BYTES_MAX, 0
         self._contents: dict[Hashable, bytes] = {}
@@ -51,8 +47,8 @@ class Budget:
     def count(self, entries: int) -> None:
         """Count files or directories. Raises VolumeError."""
         self._entries += entries
-        if self._entries > self.ENTRIES_MAX:
-            raise VolumeError(f"the pod has more than {self.ENTRIES_MAX} files and directories from API objects")
+        if self._entries > self._entries_max:
+            raise VolumeError(f"the pod has more than {self._entries_max} files and directories from API objects")
 
     def file(self, data: bytes, mode: int) -> File:
         """A file that counts against the budget. Raises VolumeError."""
@@ -73,7 +69,7 @@ class Token(NamedTuple):
 TokenSource = Callable[[str, int], Awaitable[Token]]
 """(audience, expiration seconds) -> token of the pod's service account. Raises VolumeError."""
 
-ClaimedVolume = Callable[[str], Awaitable[Mapping[str, Any]]]
+VolumeLookup = Callable[[str], Awaitable[Mapping[str, Any]]]
 """Name of a claim -> its PersistentVolume. Raises VolumeError."""
 
 
@@ -84,24 +80,22 @@ async def _no_volume(claim: str) -> Mapping[str, Any]:
 @earlier_order(4, "mounts", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Context:
-    """The inputs of a volume. sources(): the current objects. local: the node's `local-path` volumes.
-    volumes_dir: instead of `local`, their directory, which is directly in the data directory.
-    mounts: whether this process may mount. files: whether files are needed at all. warn(reason, message), inform:
-    record an Event. is_in_use(claim): whether another pod runs with it."""
+    """The inputs of a volume. `warn` and `inform` record an Event."""
 
     pod: Mapping[str, Any]
     pod_dir: Path
     sources: Callable[[], Sources]
     token: TokenSource
-    volume_of: ClaimedVolume = _no_volume
-    volumes_dir: Path | None = None
-    mounts: bool = True
-    files: bool = True
+    volume_of: VolumeLookup = _no_volume
+    volumes_dir: Path | None = None  # It replaces `local`, and is directly in the data directory.
+    mounts: bool = True  # whether this process may mount
+    files: bool = True  # whether files are needed at all
     warn: Callable[[str, str], None] = lambda _reason, _message: None
-    is_in_use: Callable[[str], bool] = lambda _claim: False
+    is_in_use: Callable[[str], bool] = lambda _claim: False  # whether another running pod has the claim
     inform: Callable[[str, str], None] = lambda _reason, _message: None
     csi: CsiManager | None = None
-    local: LocalVolumes | None = None
+    local: LocalVolumes | None = None  # the node's `local-path` volumes
+    _: KW_ONLY
 
     @property
     def fs_group(self) -> int | None:
@@ -118,12 +112,11 @@ class Context:
 
 
 class Volume(Protocol):
-    """One volume of one pod. Containers mount `path`. read_only: whatever the mount says. managed: its files may get
-    the pod's SELinux label."""
+    """One volume of one pod. Containers mount `path`."""
 
     path: Path
-    read_only: bool
-    managed: bool
+    read_only: bool  # If true, it overrides the mount's setting.
+    managed: bool  # Its files may get the pod's SELinux label.
 
     async def fetch(self, budget: Budget) -> None:
         """Get what `setup` needs from the API. Raises VolumeError."""

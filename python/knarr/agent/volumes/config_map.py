@@ -8,11 +8,12 @@ from itertools import chain
 from typing import Any
 
 from ..pods.env import Sources, decode
-from .base import Budget, File, VolumeError, mode_of
+from .base import Budget, File, mode_of
+from .errors import VolumeError
 
 
 def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:
-    """source: name, items, optional. Raises VolumeError if an object or key is missing and not optional."""
+    """Return the files of the volume. Raises VolumeError if an object or key is missing and not optional."""
     name = source.get("name", "")
     found = sources.config_maps.get(name)
     optional = bool(source.get("optional"))
@@ -21,10 +22,10 @@ def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budg
             return {}
         raise VolumeError(f'configmap "{name}" not found')
     texts, encoded = found.get("data") or {}, found.get("binaryData") or {}
-    return choose(texts, encoded, source, default_mode, budget, "configmap references non-existent config key")
+    return select_files(texts, encoded, source, default_mode, budget, "configmap references non-existent config key")
 
 
-def choose(
+def select_files(
     texts: Mapping[str, str],
     encoded: Mapping[str, str],
     source: Mapping[str, Any],

@@ -12,14 +12,14 @@ from typing import Any
 from ..host import mounts
 from . import atomic, config_map, downward_api, nested, projected, secret
 from .base import Budget, Context, File
-from .ownership import own
+from .ownership import apply_fs_group
 
 PLUGINS = {"configMap": "configmap", "secret": "secret", "downwardAPI": "downward-api", "projected": "projected"}
 MODE = 0o644
 
 
 class FilesVolume:
-    """kind: a key of PLUGINS; spec: the volume's source of that kind."""
+    """`kind` is a key of PLUGINS, and `spec` is the volume's source of that kind."""
 
     read_only, managed = True, True
 
@@ -41,21 +41,24 @@ class FilesVolume:
         """reserved: the directories that lead to nested mounts. Blocks. Raises VolumeError, OSError."""
         self._make()
         nested.reserve_directories(self.path, reserved)
-        atomic.write(self.path, files, lambda version: own(version, self._context.fs_group, read_only=True))
+        atomic.write(self.path, files, lambda version: apply_fs_group(version, self._context.fs_group, read_only=True))
+
+    def has_files(self) -> bool:
+        return os.path.lexists(self.path / atomic.DATA)
 
     def _make(self) -> None:
         # Secrets are never written to a disk.
         in_memory = self._kind in ("secret", "projected") and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.
         exists = self.path.is_mount() if in_memory else self.path.is_dir()
-        if exists and os.path.lexists(self.path / atomic.DATA):
+        if exists and self.has_files():
             return
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:
             mounts.mount_tmpfs(self.path, "mode=0755")
         # kubelet has a tmpfs for all but ConfigMaps, and that has the sticky bit.
         self.path.chmod(0o777 if self._kind == "configMap" else 0o1777)
-        own(self.path, self._context.fs_group, read_only=True)
+        apply_fs_group(self.path, self._context.fs_group, read_only=True)
 
     async def _payload(self, mode: int, budget: Budget) -> tuple[dict[str, File], float]:
         if self._kind == "projected":

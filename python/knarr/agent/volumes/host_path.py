@@ -10,7 +10,8 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from .base import Budget, VolumeError
+from .base import Budget
+from .errors import VolumeError
 
 _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
     "Directory": (stat.S_ISDIR, "a directory"),
@@ -52,7 +53,7 @@ class HostPath:
             raise VolumeError(f"hostPath type check failed: {self.path} is not {what}")
 
     def verify(self) -> None:
-        """Before each container: a runtime would create a directory in place of a missing path. Raises VolumeError."""
+        """Check the path before each container starts, or the runtime would create it. Raises VolumeError."""
         if not self._kind.endswith("OrCreate"):
             self.setup()
 

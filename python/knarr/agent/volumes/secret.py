@@ -6,12 +6,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from ..pods.env import Sources
-from .base import Budget, File, VolumeError
-from .config_map import choose
+from .base import Budget, File
+from .config_map import select_files
+from .errors import VolumeError
 
 
 def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budget: Budget) -> dict[str, File]:
-    """source: secretName (or name, in projected volumes), items, optional. Raises VolumeError."""
+    """Return the files of the volume. A projected source has `name` instead of `secretName`. Raises VolumeError."""
     name = source.get("secretName") or source.get("name", "")
     found = sources.secrets.get(name)
     optional = bool(source.get("optional"))
@@ -19,4 +20,4 @@ def payload(source: Mapping[str, Any], sources: Sources, default_mode: int, budg
         if optional:
             return {}
         raise VolumeError(f'secret "{name}" not found')
-    return choose({}, found.get("data") or {}, source, default_mode, budget, "references non-existent secret key")
+    return select_files({}, found.get("data") or {}, source, default_mode, budget, "references non-existent secret key")

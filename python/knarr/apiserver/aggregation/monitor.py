@@ -8,7 +8,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr import _core
 from knarr.apiserver.aggregation import documents
@@ -21,38 +21,36 @@ from knarr.apiserver.aggregation.api_services import (
     with_availability,
 )
 from knarr.apiserver.http import JSON
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import fence
+from knarr.apiserver.registry import Registry
 from knarr.errors import Conflict, NotFound
 from knarr.kits.objects import Object
 
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
-
 log = logging.getLogger("knarr.apiserver")
 
-_PERIOD: Final = 1.0  # seconds between two reads of the Service and its endpoints
-_RECHECK: Final = 30.0  # seconds between two checks of a server that works, as in Kubernetes
-_RETRY_MAX: Final = 8.0  # the same for one that fails; the interval doubles up to this
+_POLL_SECONDS: Final = 1.0  # How often the Service and its endpoints are read.
+_RECHECK_SECONDS: Final = 30.0  # How often a working server is checked, as in Kubernetes.
+_RETRY_SECONDS_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
 _ATTEMPTS: Final = 5  # each goes to the next endpoint, and one success is enough
-_ANY_STATE: Final = {"resourceVersion": "0"}  # such a read needs no leader
+_ANY_REVISION: Final = {"resourceVersion": "0"}  # such a read needs no leader
 
 
 class Monitor(threading.Thread):
-    """published: the server's documents; None if it cannot be reached. on_change is called when they have changed."""
+    """Keeps the server's documents in `published`, which is None while the server is unreachable."""
 
     def __init__(
-        self, server: ApiServer, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
+        self, registry: Registry, core: _core.Aggregator, api_service: Object, on_change: Callable[[], None]
     ) -> None:
         super().__init__(name="knarr-apiservice")
-        self.published: documents.Published | None = None
-        self._server = server
+        self.published: documents.RemoteDocuments | None = None
+        self._registry = registry
         self._fetch = functools.partial(core.fetch, *group_version(api_service))
         self._api_service = api_service
         self._on_change = on_change
         self._availability = PASSED
         self._checked: object = None  # everything that the last check depended on
         self._due = 0.0
-        self._retry = _PERIOD
+        self._retry = _POLL_SECONDS
         self._last_error = ""
         self._woken = threading.Event()
         self._ended = False
@@ -69,39 +67,39 @@ class Monitor(threading.Thread):
     def run(self) -> None:
         while not self._ended:
             try:
-                self._look(self._api_service)
+                self._check(self._api_service)
             except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on
                 self._warn("could not check an APIService", str(error))
-            self._woken.wait(_PERIOD)
+            self._woken.wait(_POLL_SECONDS)
             self._woken.clear()
 
-    def _look(self, api_service: Object) -> None:
+    def _check(self, api_service: Object) -> None:
         reference = api_service["spec"]["service"]
         service, slices = self._read_service(reference)
-        # The UID differs if the APIService was deleted and created again since the last look.
+        # The UID differs if the APIService was recreated since the last check.
         inputs = api_service["metadata"]["uid"], api_service["spec"], service, slices
         if inputs != self._checked or time.monotonic() >= self._due:
             self._availability = service_problem(reference, service, slices) or self._probe(api_service)
-            # Before the status, so that a client that waits for it finds the API in discovery.
+            # Download before writing the status, so that a client that waits for it finds the API in discovery.
             self.published = self._download(api_service) if self._availability.available else None
             self._on_change()
             works = self.published is not None
-            self._checked, self._due = inputs, time.monotonic() + (_RECHECK if works else self._retry)
-            self._retry = _PERIOD if works else min(2 * self._retry, _RETRY_MAX)
+            self._checked, self._due = inputs, time.monotonic() + (_RECHECK_SECONDS if works else self._retry)
+            self._retry = _POLL_SECONDS if works else min(2 * self._retry, _RETRY_SECONDS_MAX)
         self._write_status(api_service)
 
     def _read_service(self, reference: Object) -> tuple[Object | None, list[Object]]:
         namespace, name = reference["namespace"], reference["name"]
-        request = self._server.local.request
+        request = self._registry.local.request
         try:
-            service = request("get", "", "v1", "services", namespace, name, query=_ANY_STATE)
+            service = request("get", "", "v1", "services", namespace, name, query=_ANY_REVISION)
         except NotFound:
             return None, []
-        query = _ANY_STATE | {"labelSelector": f"kubernetes.io/service-name={name}"}
+        query = _ANY_REVISION | {"labelSelector": f"kubernetes.io/service-name={name}"}
         return service, request("list", "discovery.k8s.io", "v1", "endpointslices", namespace, query=query)["items"]
 
     def _probe(self, api_service: Object) -> Availability:
-        """As in Kubernetes, the probe accepts any certificate: it sends nothing of a user."""
+        """As in Kubernetes, the probe accepts any certificate, because it sends no user data."""
         reference, path = api_service["spec"]["service"], "/apis/{}/{}".format(*group_version(api_service))
         url = f"https://{reference['name']}.{reference['namespace']}.svc:{reference['port']}{path}"
         for _ in range(_ATTEMPTS):
@@ -115,20 +113,20 @@ class Monitor(threading.Thread):
             why = f"bad status from {url}: {code}"
         return Availability(False, "FailedDiscoveryCheck", f"failing or missing response from {url}: {why}")
 
-    def _download(self, api_service: Object) -> documents.Published | None:
+    def _download(self, api_service: Object) -> documents.RemoteDocuments | None:
         for _ in range(_ATTEMPTS):
             try:
                 return documents.download(self._fetch, group_version(api_service), self.published)
-            except (ConnectionError, documents.UnusableError) as error:
+            except (ConnectionError, documents.DiscoveryError) as error:
                 why = str(error)
         self._warn("could not read the discovery of an APIService", why)
         return None
 
     def _write_status(self, api_service: Object) -> None:
         desired = with_availability(api_service, self._availability)
-        if desired is None or self._ended or not (term := self._server.gateway.leads(0, 0)):
+        if desired is None or self._ended or not (term := self._registry.gateway.leads(0, 0)):
             return
-        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        local = fence(self._registry.local, term)
         try:
             local.request("update", *RESOURCE, "", desired["metadata"]["name"], "status", body=desired)
         except (Conflict, NotFound):

@@ -6,28 +6,25 @@ Source: kube-aggregator `pkg/controllers/autoregister`.
 from __future__ import annotations
 
 import contextlib
-import functools
 import logging
 import threading
 from collections.abc import Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from knarr.apiserver.aggregation.api_services import LOCAL, RESOURCE, is_remote, with_availability
 from knarr.apiserver.discovery import default_priority
-from knarr.apiserver.local import Local
+from knarr.apiserver.local import Local, fence
+from knarr.apiserver.registry import Registry
 from knarr.errors import AlreadyExists, Conflict, NotFound
 from knarr.kits.objects import Object
-
-if TYPE_CHECKING:
-    from knarr.apiserver.server import ApiServer
 
 log = logging.getLogger("knarr.apiserver")
 
 # "true" for custom kinds; "onstart" for built-in ones, which are only restored when a master becomes the leader.
-MANAGED: Final = "kube-aggregator.kubernetes.io/automanaged"
+MANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 # metrics-server's manifests and chart create the APIService of metrics.k8s.io, so its name must be free.
 _UNREGISTERED: Final = ("apiregistration.k8s.io", "metrics.k8s.io")
-_RETRY: Final = 10.0  # seconds after a rejected write
+_RETRY_SECONDS: Final = 10.0  # The delay after a rejected write.
 
 Write = tuple[str, Object, str]  # verb, object, subresource
 
@@ -44,17 +41,17 @@ def local_api_services(kinds: Iterable[Object]) -> dict[str, Object]:
         found[name] = {
             "apiVersion": "apiregistration.k8s.io/v1",
             "kind": "APIService",
-            "metadata": {"name": name, "labels": {MANAGED: "true" if is_custom else "onstart"}},
+            "metadata": {"name": name, "labels": {MANAGED_LABEL: "true" if is_custom else "onstart"}},
             "spec": ({"group": group} if group else {}) | spec,
         }
     return found
 
 
-def writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
-    """starting: this master has just become the leader."""
+def plan_writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, starting: bool) -> Iterator[Write]:
+    """The writes that turn `existing` into `desired`. `starting` means that this master has just become leader."""
 
     def is_managed(api_service: Object) -> bool:
-        mode = (api_service["metadata"].get("labels") or {}).get(MANAGED)
+        mode = (api_service["metadata"].get("labels") or {}).get(MANAGED_LABEL)
         return mode == "true" or (mode == "onstart" and starting)
 
     for name, each in desired.items():
@@ -74,8 +71,8 @@ def writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *, sta
 class Registration:
     """The writes have their own thread, because an admission webhook may hold them up."""
 
-    def __init__(self, server: ApiServer) -> None:
-        self._server = server
+    def __init__(self, registry: Registry) -> None:
+        self._registry = registry
         self._state: tuple[int, list[Object], Mapping[str, Object]] = (0, [], {})
         self._started_term = 0
         self._woken = threading.Event()
@@ -95,7 +92,7 @@ class Registration:
 
     def notify(self, term: int, existing: Mapping[str, Object]) -> None:
         """Call this when the served kinds agree with the definitions in the store."""
-        state = term, self._server.kinds, existing
+        state = term, self._registry.kinds, existing
         if state != self._state:
             self._state = state
             self._woken.set()
@@ -103,7 +100,7 @@ class Registration:
     def _run(self) -> None:
         done = True
         while not self._ended:
-            self._woken.wait(None if done else _RETRY)
+            self._woken.wait(None if done else _RETRY_SECONDS)
             self._woken.clear()
             done = self._ended or self._reconcile()
 
@@ -112,9 +109,9 @@ class Registration:
         term, kinds, existing = self._state
         if not term:
             return True
-        local = Local(functools.partial(self._server.machinery.handle, term=term), {}, *self._server.local.user)
+        local = fence(self._registry.local, term)
         try:
-            for write in writes(local_api_services(kinds), existing, starting=term != self._started_term):
+            for write in plan_writes(local_api_services(kinds), existing, starting=term != self._started_term):
                 with contextlib.suppress(AlreadyExists, Conflict, NotFound):  # it has changed, so `notify` follows
                     _send(local, write)
         except BaseException as error:  # noqa: BLE001 - a panic in the core is no Exception; the thread must go on

@@ -8,7 +8,7 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -24,27 +24,27 @@ from knarr.kits.system.paths import make_directory
 
 if TYPE_CHECKING:
     from knarr.apiserver.local import Local
-    from knarr.apiserver.server import Options
+    from knarr.apiserver.options import Options
 
 log = logging.getLogger("knarr.apiserver")
 
 LEVEL: Final = 5  # the feature level that allows encrypted values
-_BATCH: Final = 64  # Secrets that are rewritten at once
-_BUSY_SECONDS: Final = 1.0  # between two checks during a change; new records end the wait early
+_BATCH_SIZE: Final = 64  # Secrets that are rewritten at once
+_BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records end the wait early.
 _IDLE_SECONDS: Final = 10.0
-_GRACE_SECONDS: Final = 1.0  # before a compaction, for requests and watches that are just before its revision
+_GRACE_SECONDS: Final = 1.0  # The delay before a compaction, which lets requests and watches pass its revision.
 _LEVEL_SECONDS_MAX: Final = 30.0
 _MASTER_LABEL: Final = "node-role.kubernetes.io/control-plane"
-# All masters have these files, so they can carry the first key.
+# All masters have these files, so the first key is wrapped with keys derived from them.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
-# What in a data directory may hold a copy of the store: what killed commands leave, and what users may want to keep.
+# These paths may hold a copy of the store: leftovers of killed commands, and files that users may want to keep.
 _BACKUP_SCRATCH: Final = "run/snapshots"  # whoever makes a backup holds its lock
 _TEMPORARY_COPIES: Final = ("run/snapshot-*", f"{_BACKUP_SCRATCH}/*", "run/copied*", "run/restored*")
 _KEPT_COPIES: Final = ("store.old", "replaced/*/store", "backups/*.tar", "backups/.*.tar.part")
 
 
 @contextmanager
-def key_errors() -> Iterator[None]:
+def translate_key_errors() -> Iterator[None]:
     """Turns the errors of a start into OpenError."""
     try:
         yield
@@ -55,7 +55,7 @@ def key_errors() -> Iterator[None]:
 
 
 @contextmanager
-def _locked_if_free(directory: Path) -> Iterator[bool]:
+def _try_lock(directory: Path) -> Iterator[bool]:
     """Yields whether it has the directory's lock."""
     make_directory(directory, 0o700)
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
@@ -71,16 +71,14 @@ def _locked_if_free(directory: Path) -> Iterator[bool]:
 
 
 class EncryptionManager:
-    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails.
-
-    shared_keys_may_differ: whether a rotation of the CA or the token key may have reached only some masters."""
+    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails."""
 
     def __init__(self, store: _core.Store, file: KeyFile, options: Options) -> None:
         self._store, self._core, self._file = store, _core.Encryption(store), file
         self._pki, self._data_dir = Path(options.pki_dir), Path(options.store_dir).parent
         self._name: str = (options.etcd or options.member or {}).get("name", "")
         self._on_etcd = options.etcd is not None
-        self.shared_keys_may_differ: Callable[[], bool] = bool
+        self._is_rotating_keys = options.host.is_rotating_keys
         self._local: Local | None = None
         self._file_lock = threading.Lock()
         self._stopped = threading.Event()
@@ -93,7 +91,7 @@ class EncryptionManager:
         """Call this before anything else uses the store. Unless this master can read and write all Secrets, it closes
         the store and raises OpenError."""
         try:
-            with key_errors():
+            with translate_key_errors():
                 made = cls(store, file, options)
                 for key_id in filter(None, (made._state().key, *made._core.census())):
                     made._key(key_id)
@@ -119,7 +117,7 @@ class EncryptionManager:
             "keyring": self._core.keyring(key.secret, []),
             "change": encode(Change(purge=False, finished=True)),
             "rewritten": key.id.encode(),
-            f"masters/{self._name}": encode(Report(self._me().member, key.id)),
+            f"masters/{self._name}": encode(Report(self._this_master().member, key.id)),
         }
         if self._core.write(records, {"keyring": 0}):
             self._file.make_current(key)
@@ -145,7 +143,7 @@ class EncryptionManager:
         if self._store.standing()["level"] < LEVEL:
             raise Conflict("a master runs an older version of knarr, or was upgraded only seconds ago")
         # A master with other keys could neither get the first key, nor read the Secret that has the others.
-        if self.shared_keys_may_differ():
+        if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
         return self._begin(state, self._first_key(), self._shared_keys(), Change(was_plain=True))
 
@@ -177,7 +175,7 @@ class EncryptionManager:
         }
 
     def keys_for_new_master(self) -> str:
-        """The content of its key file; "" if encryption is not enabled."""
+        """The content of a joining master's key file; "" if encryption is not enabled."""
         state = self._current_state()
         return render([self._key(state.key), *self._file.load()]).decode() if state.key else ""
 
@@ -207,13 +205,13 @@ class EncryptionManager:
         return Key(secret)
 
     def _first_key(self) -> Key:
-        """The administrator may have provided it."""
+        """Use the key that the administrator has provided, or create one."""
         key = next(iter(self._file.load()), None) or self._new_key()
         self._core.add_key(key.secret)
         return key
 
     def _new_key(self) -> Key:
-        """It is on disk before anything depends on it."""
+        """Create a key, and save it before anything depends on it."""
         key = Key(os.urandom(KEY_BYTES))
         with self._file_lock:
             self._file.add([key])
@@ -224,7 +222,7 @@ class EncryptionManager:
         records = {"keyring": self._core.keyring(key.secret, others), "change": encode(change)}
         return self._core.write(records, state.unchanged())
 
-    def _me(self) -> Master:
+    def _this_master(self) -> Master:
         return Master(self._name, 0 if self._on_etcd else self._store.standing()["member"], True)
 
     def _masters(self) -> list[Master]:
@@ -254,7 +252,7 @@ class EncryptionManager:
             self._core.wait(_BUSY_SECONDS if busy else _IDLE_SECONDS)
 
     def _step(self) -> tuple[bool, str]:
-        """Do what is due. Returns whether more is to come, and what has failed."""
+        """Take this master's next step. Returns whether work remains, and an error message or ""."""
         for secret in self._shared_keys():  # they can be replaced while the server runs
             self._core.add_key(secret)
         if not self._state().key:
@@ -262,7 +260,7 @@ class EncryptionManager:
         if not self._store.standing()["serves"]:
             return True, ""  # waiting for a leader here would hold up `stop`
         state = self._current_state()
-        before = state.report(self._me())
+        before = state.report(self._this_master())
         report = replace(before, problem="")
         try:
             with self._file_lock:
@@ -275,7 +273,7 @@ class EncryptionManager:
             report = replace(report, problem=str(error))
         try:
             if not state.change.finished and self._store.standing()["leads"]:
-                self._lead(state)
+                self._step_as_leader(state)
         except OSError as error:
             report = replace(report, problem=report.problem or str(error))
         if report != before:
@@ -289,7 +287,7 @@ class EncryptionManager:
             self._store.purge(state.revision("rewritten"))
             return replace(report, purged=state.keyring)
         # A backup that is being made may have plain values, and would look newer than the purge.
-        with _locked_if_free(self._data_dir / _BACKUP_SCRATCH) as is_free:
+        with _try_lock(self._data_dir / _BACKUP_SCRATCH) as is_free:
             if not is_free:
                 return report
             self._store.purge(state.revision("rewritten"))
@@ -306,9 +304,9 @@ class EncryptionManager:
     def _find(self, patterns: tuple[str, ...]) -> list[Path]:
         return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
 
-    def _lead(self, state: State) -> None:
+    def _step_as_leader(self, state: State) -> None:
         """Take the leader's next step in a change. Its write wakes all masters for theirs."""
-        while not state.rewritten and self._core.rewrite(state.key, _BATCH):
+        while not state.rewritten and self._core.rewrite(state.key, _BATCH_SIZE):
             if self._stopped.is_set() or self._state().key != state.key:
                 return
         masters = self._masters()

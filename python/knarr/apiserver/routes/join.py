@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.apiserver import hosts, membership
+from knarr.apiserver.context import RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, Route, answer
 from knarr.apiserver.routes.encryption import keys_for_new_master
 from knarr.errors import Conflict, NotFound, StatusError
@@ -34,107 +35,108 @@ from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
 
-    from knarr.apiserver.server import ApiServer
 
 JOIN, CERTIFICATES, LEAVE = "/knarr/v1/join", "/knarr/v1/certificates", "/knarr/v1/leave"
 NODE_PREFIX = "system:node:"
-ADDRESS = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
-MASTERS = "system:bootstrappers:knarr:masters"  # the group of a token for masters
+ADDRESS_ANNOTATION = "knarr.dev/address"  # annotation of a node's Lease: the host that the name belongs to
+MASTER_TOKEN_GROUP = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
-ROTATION = "rotation.state"  # in pki, once a key has been replaced
+ROTATION_FILE = "rotation.state"  # It exists in `pki` once a key has been replaced.
 RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
 KUBELET_PORT = 10250
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 CONTROL_PLANE = "node-role.kubernetes.io/control-plane"
 REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
-LEASE_SECONDS = 40  # as nodes say of their own: after it a name may be another's
+LEASE_SECONDS = 40  # The duration of a node's Lease. After it, another host may take the name.
 
 
-def join(server: ApiServer, request: Request) -> Response:
+def join(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/join"""
-    asked = request.object("knarr.dev/v1", "Join")
-    if asked.get("settingsOnly"):
-        for_masters = {"security": dict(server.security)} if MASTERS in request.user.groups else {}
+    body = request.object("knarr.dev/v1", "Join")
+    if body.get("settingsOnly"):
+        for_masters = {"security": dict(server.security)} if MASTER_TOKEN_GROUP in request.user.groups else {}
         return answer(request, {"settings": dict(server.settings), **for_masters})
-    name, address = text(asked, "name"), host_address(server, text(asked, "address"))
+    name, address = required_string(body, "name"), host_address(server, required_string(body, "address"))
     check_name(server, name, address)
-    member = asked.get("member")
-    if member is not None and MASTERS not in request.user.groups:
+    member = body.get("member")
+    if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
-    if member is not None and requires_raft_ca(server) and not asked.get("raftCA"):
+    if member is not None and requires_raft_ca(server) and not body.get("raftCA"):
         raise invalid("this host runs an older version of knarr than the masters; upgrade it first")
-    if member is not None and asked.get("security", {}) != server.security_fingerprints:
+    if member is not None and body.get("security", {}) != server.security_fingerprints:
         keys = ", ".join(server.security_fingerprints) or "none"
         raise invalid(f"this host lacks the masters' security settings ({keys}); it may need an upgrade")
-    refuse_unreachable(address)
-    told: Object = {"settings": dict(server.settings), "masters": masters(server), "group": server.group}
+    require_reachable(address)
+    response: Object = {"settings": dict(server.settings), "masters": master_addresses(server), "group": server.group}
     if member is None:
-        public_keys = requested_keys(server, name, address, asked)
-        claim(server, name, address, may_replace=False)
+        public_keys = requested_keys(server, name, address, body)
+        claim_name(server, name, address, may_replace=False)
         joined = hosts.admit(server.local, name, is_master=False, replaces=node_of(server, name) is not None)
-        told["certificates"] = signed(server, name, address, public_keys, joined)
-        told["authorities"] = (pki_dir(server) / "ca.crt").read_text()
-        return answer(request, told)
-    refuse_taken(server, name, address)
-    replaced = membership.replaced_by(server, name) if asked.get("replaces") else None
+        response["certificates"] = sign_certificates(server, name, address, public_keys, joined)
+        response["authorities"] = (pki_dir(server) / "ca.crt").read_text()
+        return answer(request, response)
+    require_unused_identity(server, name, address)
+    replaced = membership.replaceable_member(server, name) if body.get("replaces") else None
     # with the CA's key, a master can be any node anyway
-    claim(server, name, address, may_replace=True, may_move=replaced is not None)
-    if server.shares:
-        told["keys"] = admit_master(server, name, asked)
-        told["store"] = server.shares
-        return answer(request, told | keys_for_new_master(server))
+    claim_name(server, name, address, may_replace=True, may_move=replaced is not None)
+    if is_on_etcd(server):
+        response["keys"] = admit_master(server, name, body)
+        response["store"] = server.shares
+        return answer(request, response | keys_for_new_master(server))
     try:
         if replaced is not None:
             server.store.remove_member(replaced["id"])
-        told["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
+        response["invitation"] = base64.b64encode(server.store.add_member(name, str(member))).decode()
     except ValueError as cause:
         raise Conflict(str(cause)) from None
     except RuntimeError as cause:
         raise StatusError.unavailable(f"no master can be added now: {cause}") from None
-    told["keys"] = admit_master(server, name, asked)
-    told["raftCARequired"] = requires_raft_ca(server)
-    return answer(request, told | keys_for_new_master(server))  # last: from now on, a rotation waits for this master
+    response["keys"] = admit_master(server, name, body)
+    response["raftCARequired"] = requires_raft_ca(server)
+    return answer(
+        request, response | keys_for_new_master(server)
+    )  # Last, because a rotation now waits for this master.
 
 
-def admit_master(server: ApiServer, name: str, asked: Object) -> dict[str, str]:
+def admit_master(server: RouteContext, name: str, body: Object) -> dict[str, str]:
     """The files of a new master's `pki`. Call this when nothing can reject it any more. Raises StatusError."""
     folder, files = pki_dir(server), {}
-    if asked.get("raftCA"):  # the certificates of an older version do not say when it joined
+    if body.get("raftCA"):  # the certificates of an older version do not say when it joined
         joined = hosts.admit(server.local, name, is_master=True, replaces=node_of(server, name) is not None)
         files["joined"] = f"{name}:{joined}"
-    # the state last: it is written first, and brings files that are one stage behind up to date
-    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION) if (folder / file).exists()}
+    # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
+    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if (folder / file).exists()}
 
 
-def requires_raft_ca(server: ApiServer) -> bool:
+def requires_raft_ca(server: RouteContext) -> bool:
     """Whether all masters have agreed to accept only certificates of the Raft CA from each other."""
     return bool(server.store.standing()["level"] >= RAFT_CA_LEVEL)
 
 
-def renew(server: ApiServer, request: Request) -> Response:
+def renew(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/certificates"""
-    asked = request.object("knarr.dev/v1", "Renewal")
+    body = request.object("knarr.dev/v1", "Renewal")
     if not request.user.name.startswith(NODE_PREFIX) or "system:nodes" not in request.user.groups:
         raise StatusError.forbidden("", "", "", "only a node can request its certificates")
     name = request.user.name.removeprefix(NODE_PREFIX)
-    address = host_address(server, text(asked, "address"))
+    address = host_address(server, required_string(body, "address"))
     node = node_of(server, name)
     if node is None:
         raise StatusError.forbidden("", "", "", f"node {name} is not registered")
     if address not in internal_addresses(node):
         raise StatusError.forbidden("", "", "", f"{address} is not the address of node {name}")
-    joined = "".join(request.user.extra.get(hosts.JOINED, ())[:1])
-    keys = requested_keys(server, name, address, asked)
-    certificates = signed(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
+    joined = "".join(request.user.extra.get(hosts.JOIN_TIME_KEY, ())[:1])
+    keys = requested_keys(server, name, address, body)
+    certificates = sign_certificates(server, name, address, keys, int(joined) if joined.isdecimal() else 0)
     record_address(server, name, address)
     return answer(request, {"certificates": certificates})
 
 
-def leave(server: ApiServer, request: Request) -> Response:
+def leave(server: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
-    asked = request.object("knarr.dev/v1", "Departure")
-    name = text(asked, "name")
+    body = request.object("knarr.dev/v1", "Departure")
+    name = required_string(body, "name")
     if "system:masters" not in request.user.groups and request.user.name != f"{NODE_PREFIX}{name}":
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
     is_master = CONTROL_PLANE in (node_of(server, name) or {}).get("metadata", {}).get("labels", {})
@@ -148,18 +150,18 @@ def leave(server: ApiServer, request: Request) -> Response:
             if error.code != 404:
                 raise
     # A master that still votes keeps its access. On etcd, a stopped one is listed until its lease ends.
-    stays = [each for each in server.store.members()[1] if not server.shares or is_own(server, each)]
+    stays = [each for each in server.store.members()[1] if not is_on_etcd(server) or is_this_member(server, each)]
     if len(name) <= REVOCABLE_LENGTH_MAX and NODE_NAME.fullmatch(name) and all(each["name"] != name for each in stays):
         hosts.revoke(server.local, name, is_master)
     return answer(request, {"name": name})
 
 
-def is_own(server: ApiServer, member: Object) -> bool:
+def is_this_member(server: RouteContext, member: Object) -> bool:
     return bool(member["id"] == server.store.standing()["member"])
 
 
-def text(asked: Object, field: str) -> str:
-    value = asked.get(field)
+def required_string(body: Object, field: str) -> str:
+    value = body.get(field)
     if not isinstance(value, str) or not value:
         raise StatusError.bad_request(f"{field} is required")
     return value
@@ -169,7 +171,7 @@ def invalid(message: str) -> StatusError:
     return StatusError(message, code=422, reason="Invalid")
 
 
-def host_address(server: ApiServer, given: str) -> str:
+def host_address(server: RouteContext, given: str) -> str:
     """The address in canonical form. It goes into a serving certificate, so it must not be a name, or the address of a
     Service or pod. Raises StatusError."""
     try:
@@ -187,8 +189,8 @@ def host_address(server: ApiServer, given: str) -> str:
     return str(address)
 
 
-def check_name(server: ApiServer, name: str, address: str) -> None:
-    """The name goes into a serving certificate too, so it must not stand for anything else. Raises StatusError."""
+def check_name(server: RouteContext, name: str, address: str) -> None:
+    """The name goes into a serving certificate, so it must not impersonate anything. Raises StatusError."""
     if len(name) > 253 or not NODE_NAME.fullmatch(name):
         raise invalid(f"{name!r} is not a node name")
     if re.fullmatch(r"\d+(\.\d+){3}", name) and name != address:
@@ -198,7 +200,7 @@ def check_name(server: ApiServer, name: str, address: str) -> None:
         raise Conflict(f"{name} belongs to a master, a Service or a pod")
 
 
-def refuse_unreachable(address: str) -> None:
+def require_reachable(address: str) -> None:
     """Masters connect to the node for logs, exec and port-forward. Nothing listens there yet, but "connection refused"
     proves that the address is reachable."""
     try:
@@ -209,28 +211,28 @@ def refuse_unreachable(address: str) -> None:
         raise StatusError.bad_request(f"{address} cannot be reached from this server: {cause}") from None
 
 
-def requested_keys(server: ApiServer, name: str, address: str, asked: Object) -> dict[str, EllipticCurvePublicKey]:
+def requested_keys(server: RouteContext, name: str, address: str, body: Object) -> dict[str, EllipticCurvePublicKey]:
     """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
     StatusError."""
     from knarr.kits.crypto.certificates import requested_key
 
     pki_dir(server)
-    requests = asked.get("requests")
+    requests = body.get("requests")
     files = sorted(leaf.file for leaf in node_leaves(name, address))
     if not isinstance(requests, dict) or sorted(requests) != files:
         raise StatusError.bad_request(f"requests must be {', '.join(files)}")
     # each master's own certificate contains only its own names
     members = server.store.members()[1]
     addresses = [each["address"].rpartition(":")[0].strip("[]") for each in members]
-    refuse_taken(server, name, address, [*(each["name"] for each in members), *addresses])
+    require_unused_identity(server, name, address, [*(each["name"] for each in members), *addresses])
     try:
         return {file: requested_key(str(requests[file])) for file in files}
     except ValueError as cause:
         raise StatusError.bad_request(f"requests: {cause}") from None
 
 
-def signed(
-    server: ApiServer, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
+def sign_certificates(
+    server: RouteContext, name: str, address: str, keys: dict[str, EllipticCurvePublicKey], joined: int
 ) -> dict[str, str]:
     """A node's certificates for these keys. Raises StatusError."""
     from cryptography.hazmat.primitives.asymmetric import ec
@@ -246,9 +248,9 @@ def signed(
     return {leaf.file: pem_of(sign(leaf, keys[leaf.file], authority, key)) for leaf in leaves}
 
 
-def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[str] = ()) -> None:
-    """With such a certificate, a node could impersonate an API server or another node. masters: names and addresses
-    that are taken, besides those in this server's own certificate. Raises StatusError."""
+def require_unused_identity(server: RouteContext, name: str, address: str, masters: Iterable[str] = ()) -> None:
+    """Raises StatusError if a certificate for this name and address could impersonate a master or another node.
+    `masters` adds reserved names and addresses to those in this server's certificate."""
     from cryptography import x509
 
     from knarr.kits.crypto.certificates import general_names
@@ -261,11 +263,15 @@ def refuse_taken(server: ApiServer, name: str, address: str, masters: Iterable[s
             raise Conflict(f"{given} belongs to a master")
     for lease in server.local.list("coordination.k8s.io", "v1", "leases", "kube-node-lease"):
         other = lease["metadata"]["name"]
-        if other != name and lease["metadata"].get("annotations", {}).get(ADDRESS) == address and renewed(lease):
+        if (
+            other != name
+            and lease["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION) == address
+            and is_lease_current(lease)
+        ):
             raise Conflict(f"{address} is the address of node {other}")
 
 
-def pki_dir(server: ApiServer) -> Path:
+def pki_dir(server: RouteContext) -> Path:
     if server.pki_dir is None:
         raise StatusError.unavailable("this server has no certificate authority")
     return Path(server.pki_dir)
@@ -283,7 +289,7 @@ def node_leaves(name: str, address: str, joined: int = 0) -> list[Any]:
     ]
 
 
-def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
+def claim_name(server: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
     """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
 
     may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
@@ -293,7 +299,7 @@ def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_mov
     wanted: Object = {
         "apiVersion": "coordination.k8s.io/v1",
         "kind": "Lease",
-        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {ADDRESS: address}},
+        "metadata": {"name": name, "namespace": "kube-node-lease", "annotations": {ADDRESS_ANNOTATION: address}},
         "spec": {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": f"{now:%FT%T.%fZ}"},
     }
     found = server.local.get(wanted)
@@ -302,15 +308,17 @@ def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_mov
             server.local.create(wanted)
             return
         node = node_of(server, name)
-        # a Node that never joined is a master's
-        holder = found["metadata"].get("annotations", {}).get(ADDRESS) or next(iter(internal_addresses(node or {})), "")
-        if holder != address and renewed(found) and not may_move:
+        # The first master never joined, so its Lease has no address.
+        holder = found["metadata"].get("annotations", {}).get(ADDRESS_ANNOTATION) or next(
+            iter(internal_addresses(node or {})), ""
+        )
+        if holder != address and is_lease_current(found) and not may_move:
             raise Conflict(f"node {name} already exists, at {holder or 'another host'}")
-        if node is not None and renewed(found) and not may_replace:
+        if node is not None and is_lease_current(found) and not may_replace:
             # The host may just have been reset. Then the Lease expires, and a later attempt succeeds.
             raise Conflict(f"node {name} was alive within the last {LEASE_SECONDS} s", {"retryAfterSeconds": 2})
         metadata = found["metadata"]
-        metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS: address}
+        metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS_ANNOTATION: address}
         server.local.update(found | {"spec": wanted["spec"]})
     except StatusError as error:
         if error.code == 409 and "name" in (error.details or {}):  # somebody else has written it since
@@ -318,21 +326,21 @@ def claim(server: ApiServer, name: str, address: str, may_replace: bool, may_mov
         raise
 
 
-def renewed(lease: Object) -> bool:
+def is_lease_current(lease: Object) -> bool:
     """Whether the Lease shows that the node was alive recently."""
     last = parse_time(lease.get("spec", {}).get("renewTime") or "1970-01-01T00:00:00Z")
     return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
 
 
-def record_address(server: ApiServer, name: str, address: str) -> None:
+def record_address(server: RouteContext, name: str, address: str) -> None:
     """Note a node's current address in its Lease, which frees the previous one for other hosts."""
     lease = ("coordination.k8s.io", "v1", "leases", "kube-node-lease", name)
-    patch = {"metadata": {"annotations": {ADDRESS: address}}}
+    patch = {"metadata": {"annotations": {ADDRESS_ANNOTATION: address}}}
     with suppress(NotFound):
         server.local.request("patch", *lease, body=patch, content_type="application/merge-patch+json")
 
 
-def node_of(server: ApiServer, name: str) -> Object | None:
+def node_of(server: RouteContext, name: str) -> Object | None:
     return server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}})
 
 
@@ -340,7 +348,7 @@ def internal_addresses(node: Object) -> list[str]:
     return [each["address"] for each in node.get("status", {}).get("addresses", []) if each.get("type") == "InternalIP"]
 
 
-def masters(server: ApiServer) -> list[str]:
+def master_addresses(server: RouteContext) -> list[str]:
     """The API address of each master."""
     return membership.api_addresses(server.store.members()[1]) or [f"{server.address}:{server.port}"]
 

@@ -24,10 +24,10 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
     import asyncio
     import gc
 
-    from knarr.cli.role import COLLECT_AFTER
+    from knarr.cli.role import GC_THRESHOLDS
     from knarr.client.kubeconfig import ConfigError
 
-    gc.set_threshold(*COLLECT_AFTER)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         asyncio.run(_serve(_connection(kubeconfig, context_name or ""), port))
     except ConfigError as error:
@@ -36,7 +36,7 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
 
 def _connection(kubeconfig: str | None, context_name: str) -> Connection:
     """As for kubectl's commands, a user without a kubeconfig gets that of the cluster on this host."""
-    from knarr.cli.main import local_kubeconfig
+    from knarr.cli.client_setup import local_kubeconfig
     from knarr.client.kubeconfig import NoKubeconfigError, connect
 
     try:

@@ -8,9 +8,10 @@ import click
 
 from knarr.cli import options
 from knarr.cluster import lifecycle
+from knarr.cluster.api import admin_client
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
-from knarr.cluster.settings.validation import parsed_address
+from knarr.cluster.settings.parsing import parse_address
 
 
 @click.group()
@@ -23,7 +24,7 @@ def command() -> None:
 @click.option("-o", "--output", type=click.Choice(["json"]), help="Print JSON.")
 def list_(data_dir: str | None, output: str | None) -> None:
     """List the masters."""
-    found = membership.group(load(data_dir))
+    found = admin_client.get_members(load(data_dir))
     members = found["members"]
     if output == "json":
         click.echo(json.dumps(members, indent=1))
@@ -32,7 +33,7 @@ def list_(data_dir: str | None, output: str | None) -> None:
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         lag = "-" if each["lag"] is None else each["lag"]
-        heard = "yes" if each["heard"] else "no" if membership.would_hear(found["standing"], each) else "-"
+        heard = "yes" if each["heard"] else "no" if membership.expects_heartbeats(found["standing"], each) else "-"
         click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
 
 
@@ -48,7 +49,7 @@ def move(data_dir: str | None, moves: tuple[str, ...]) -> None:
     for name, equals, address in (each.partition("=") for each in moves):
         if not equals or name in moved:
             raise click.UsageError(f"Name each master once, as NAME=ADDRESS: {name!r}.")
-        moved[name] = str(parsed_address(name, address))
+        moved[name] = str(parse_address(name, address))
     membership.move(load(data_dir), moved, lifecycle.say_on_stderr)
 
 
@@ -59,5 +60,5 @@ def remove(data_dir: str | None, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Its Node stays; `knarr host remove` deletes both."""
     config = load(data_dir)
     membership.remove(config, name)
-    click.echo(membership.advice_after_master(config, name), err=True)
+    click.echo(membership.key_rotation_advice(config, name), err=True)
     click.echo(f"member {name} removed")

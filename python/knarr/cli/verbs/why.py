@@ -30,8 +30,8 @@ def command(
     import gc
     import json
 
-    from knarr.cli.main import local_kubeconfig, write_utf8
-    from knarr.cli.role import COLLECT_AFTER
+    from knarr.cli.client_setup import local_kubeconfig, write_utf8
+    from knarr.cli.role import GC_THRESHOLDS
     from knarr.client.errors import ApiError, InputError
     from knarr.client.kubeconfig import ConfigError
     from knarr.diagnosis.wording import printable
@@ -39,7 +39,7 @@ def command(
     from knarr.kubectl.flags import parse
     from knarr.kubectl.session import GLOBAL, Session
 
-    gc.set_threshold(*COLLECT_AFTER)
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         line = parse(GLOBAL, [f"--namespace={namespace}", *arguments], command="knarr why")
     except UsageError as error:
@@ -59,7 +59,7 @@ def command(
 
 
 def _diagnose(session: Session, words: list[str], all_namespaces: bool) -> Diagnosis:
-    """words: kind and name, or none."""
+    """`words` is the kind and the name, or empty."""
     from knarr.client.wire import finish
     from knarr.diagnosis import diagnose, diagnose_all
     from knarr.sdk.kinds import Kinds

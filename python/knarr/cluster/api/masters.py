@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from knarr import _core
 
 GROUP_POLL_SECONDS = 1.0
-MEMBERS_ANNOTATION = "knarr.dev/masters"  # of the EndpointSlice: all members, also those that are down
-KNOWN_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
+MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, it lists all members, even stopped ones.
+ADDRESSES_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
 log = logging.getLogger(__name__)
 
 
@@ -43,7 +43,7 @@ def member_address(api: str) -> str:
     return f"{host}:{int(port) + 1}"
 
 
-def known(config: Config) -> list[str]:
+def known_addresses(config: Config) -> list[str]:
     """ADDRESS:PORT of each known master."""
     try:
         listed = json.loads(config.paths.masters.read_bytes())
@@ -53,24 +53,24 @@ def known(config: Config) -> list[str]:
     return found or [own_address(config) if config.master else config.join]
 
 
-def remember(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
+def save_addresses(config: Config, masters: Sequence[str], is_complete: bool = False) -> list[str]:
     """Save masters, and return all known ones. Unless the list is complete, the recently known ones stay: one that does
     not serve now may later be the only one left. Raises OSError."""
-    before = known(config)
-    found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:KNOWN_MAX]
+    before = known_addresses(config)
+    found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:ADDRESSES_MAX]
     if found != before or not config.paths.masters.exists():
         write_private(config.paths.masters, json.dumps(found).encode())
     return found
 
 
-def forward(config: Config) -> _core.Forwarder:
+def start_forwarder(config: Config) -> _core.Forwarder:
     """A forwarder from this host to a working master. It runs as long as the object exists. Raises OSError."""
     from knarr import _core
 
     own = own_address(config) if config.master else ""
     authority = config.paths.pki / "ca.crt"
     made = _core.Forwarder(authority.read_bytes(), own, authority)
-    made.set_masters(known(config))
+    made.set_masters(known_addresses(config))
     if (record := group_record.read(config)) is not None:
         made.set_group(*dataclasses.astuple(record.latest))
     made.serve(config.forwarder_host, config.forwarder_port)
@@ -78,7 +78,7 @@ def forward(config: Config) -> _core.Forwarder:
 
 
 async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
-    """Record the group that the forwarder uses. Returns when that has become another one."""
+    """Record the group that the forwarder uses. Returns when the group changes."""
     import asyncio  # the server imports this module, and needs no event loop
 
     first = None
@@ -95,8 +95,8 @@ async def follow_group(config: Config, forwarder: _core.Forwarder) -> None:
         await asyncio.sleep(GROUP_POLL_SECONDS)
 
 
-async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]], None]) -> None:
-    """Call `heard` with all known masters and with those that serve now, at every change, until cancelled."""
+async def follow(config: Config, on_change: Callable[[Sequence[str], Sequence[str]], None]) -> None:
+    """Call `on_change` with the known and the serving masters after each change, until cancelled."""
     from knarr.client import HttpClient, Informer, load_kubeconfig
     from knarr.client.informer import ObjectSink
 
@@ -108,10 +108,10 @@ async def follow(config: Config, heard: Callable[[Sequence[str], Sequence[str]],
             return  # ignore an empty list: a cluster without masters could not have sent it
         try:
             members = (item["metadata"].get("annotations") or {}).get(MEMBERS_ANNOTATION, "").split()
-            heard(remember(config, [*masters, *members], is_complete=bool(members)), masters)
+            on_change(save_addresses(config, [*masters, *members], is_complete=bool(members)), masters)
         except OSError as error:
-            log.warning("the list of masters could not be saved: error=%s", error)
-            heard(masters, masters)
+            log.warning("the list of masters could not be saved", extra={"error": str(error)})
+            on_change(masters, masters)
 
     async with HttpClient(load_kubeconfig(config.paths.kubeconfig("proxy")), user_agent="knarr-agent") as client:
         sink = ObjectSink(changed)

@@ -10,33 +10,27 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.cluster.config import Config, write_private
-from knarr.cluster.settings import backup_settings
+from knarr.cluster.settings.parsing import parse_schedule
 
-FIRST_SECONDS: Final = 600
+INITIAL_DELAY_SECONDS: Final = 600
 """No backup is made this soon after a start, when the cluster is busy."""
 RETRY_SECONDS: Final = 300
 OVERDUE_SECONDS: Final = 3600
 
 
 class Backup(NamedTuple):
-    """path: of a file, or an s3:// URL. taken: seconds since the epoch."""
-
-    path: str
+    path: str  # A file or an s3:// URL.
     size: int
-    taken: float
+    taken: float  # In seconds since the epoch.
 
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """backups: the good ones, oldest first. Retention deletes no other files. pending: the one that is being written;
-    the size of a file is 0 until it is verified. error, hint, failed: why and when the last attempt failed, if it did.
-    """
-
-    backups: tuple[Backup, ...] = ()
-    pending: Backup | None = None
-    error: str = ""
+    backups: tuple[Backup, ...] = ()  # The verified backups, oldest first. Retention deletes no other files.
+    pending: Backup | None = None  # The backup in progress. A file's size is 0 until it is verified.
+    error: str = ""  # Why the last attempt failed, if it did.
     hint: str = ""
-    failed: float = 0
+    failed: float = 0  # The time of that failure.
 
     @property
     def succeeded(self) -> float | None:
@@ -59,7 +53,7 @@ def write(config: Config, state: State) -> None:
     write_private(config.paths.backup_state, json.dumps(dataclasses.asdict(state), indent=1).encode())
 
 
-def newest(config: Config) -> str | None:
+def newest_path(config: Config) -> str | None:
     """The path or URL of this master's last backup, for hints. It looks only at the data directory, because any other
     place may not respond."""
     for each in reversed(read(config).backups):
@@ -68,14 +62,14 @@ def newest(config: Config) -> str | None:
     return max(map(str, config.paths.backups.glob(f"knarr-{config.node_name[:200]}-[0-9]*Z*.tar*")), default=None)
 
 
-def scheduled(config: Config, state: State, started: float, now: float) -> float:
-    """When the next good backup should be made. One that was missed is made up. started: of the server."""
-    schedule = backup_settings.schedule(config)
+def next_backup_time(config: Config, state: State, started: float, now: float) -> float:
+    """When the next backup is due, including a missed one. `started` is the server's start time."""
+    schedule = parse_schedule(config.snapshot_schedule_cron)
 
     def after(instant: float) -> float:
         return schedule.after(int(instant)) or float(1 << 40)
 
-    earliest = started + min(FIRST_SECONDS, after(after(started)) - after(started))
+    earliest = started + min(INITIAL_DELAY_SECONDS, after(after(started)) - after(started))
     if state.succeeded is None or state.succeeded > now:  # the clock was set back
         return earliest
     retry = state.failed + RETRY_SECONDS if state.error else float("inf")  # the user's attempt may have failed
@@ -83,4 +77,4 @@ def scheduled(config: Config, state: State, started: float, now: float) -> float
 
 
 def is_overdue(config: Config, state: State, started: float, now: float) -> bool:
-    return now > scheduled(config, state, started, now) + OVERDUE_SECONDS
+    return now > next_backup_time(config, state, started, now) + OVERDUE_SECONDS

@@ -21,11 +21,12 @@ from knarr.cluster.backup import backup_state
 from knarr.cluster.backup.backup_state import State
 from knarr.cluster.config import Config
 from knarr.cluster.settings import backup_settings
+from knarr.cluster.settings.parsing import parse_schedule
 from knarr.cluster.supervision import notify
-from knarr.cluster.supervision.supervisor import command
+from knarr.cluster.supervision.processes import command
 from knarr.kits import prometheus
 
-POLL_SECONDS: Final = 30  # the clock may be set, and users make backups too
+POLL_SECONDS: Final = 30  # The clock may jump, and users make backups too.
 BACKUP_SECONDS_MAX: Final = 3 * 3600
 INTERRUPT_SECONDS_MAX: Final = 2
 OOM_SCORE: Final = 1000  # if the second store does not fit into memory, the kernel kills the backup, not the server
@@ -33,7 +34,7 @@ log = logging.getLogger(__name__)
 
 
 class BackupTimer:
-    """publish: gets the metrics, in Prometheus' text format."""
+    """Runs the scheduled backups, and passes their metrics to `publish` in Prometheus' text format."""
 
     def __init__(self, config: Config, publish: Callable[[str], None]) -> None:
         self.config, self.publish = config, publish
@@ -54,7 +55,7 @@ class BackupTimer:
         while not self.stopping.is_set():
             state, now = backup_state.read(self.config), time.time()
             started = now - (time.monotonic() - began)
-            due = backup_state.scheduled(self.config, state, started, now)
+            due = backup_state.next_backup_time(self.config, state, started, now)
             failing = failing and now >= due
             overdue = backup_state.is_overdue(self.config, state, started, now)
             self.publish(metrics(state, failing or bool(state.error), overdue))
@@ -62,7 +63,7 @@ class BackupTimer:
             if wait > 0:
                 self.stopping.wait(min(wait, POLL_SECONDS))
             elif failing := not self._back_up():
-                following = backup_settings.schedule(self.config).after(int(time.time())) or float("inf")
+                following = parse_schedule(self.config.snapshot_schedule_cron).after(int(time.time())) or float("inf")
                 retry = time.monotonic() + min(backup_state.RETRY_SECONDS, following - time.time())
 
     def _back_up(self) -> bool:
@@ -86,7 +87,7 @@ class BackupTimer:
     def _save(self) -> tuple[int, str]:
         """The exit code and the output. Raises OSError."""
         arguments = [*command(), "snapshot", "save", "--data-dir", self.config.data_dir]
-        environment = {name: value for name, value in os.environ.items() if name != notify.VARIABLE}
+        environment = {name: value for name, value in os.environ.items() if name != notify.FD_VARIABLE}
         end = time.monotonic() + BACKUP_SECONDS_MAX
         with subprocess.Popen(
             arguments, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT

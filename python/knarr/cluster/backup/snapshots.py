@@ -18,31 +18,28 @@ from typing import Any
 
 from knarr.cluster import encryption
 from knarr.cluster.api import masters
-from knarr.cluster.api.admin_client import call, failing_as
+from knarr.cluster.api.admin_client import call, get_members, require_master, translate_api_errors
 from knarr.cluster.backup import snapshot_file
-from knarr.cluster.backup.restore import create_store
-from knarr.cluster.backup.restore import restore as restore
-from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents
+from knarr.cluster.backup.snapshot_file import ENCRYPTION_KEYS, KEYS, SECURITY_SETTINGS, Contents, create_store
 from knarr.cluster.config import Config
-from knarr.cluster.hosts.membership import group
-from knarr.cluster.pki.prepare import alone
-from knarr.cluster.refusal import Refusal, refused_by_machine
+from knarr.cluster.pki.prepare import lock_directory
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings, security
-from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.supervision.processes import role_of
 from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto import age, age_keys
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.text.timestamps import format_time
 
-NO_LEADER = "noLeader"  # in the description: the master may have lacked recent writes
-SAVE_SECONDS_MAX = 600.0  # without the file growing
+NO_LEADER = "noLeader"  # This key of the description marks a snapshot that may lack recent writes.
+SAVE_SECONDS_MAX = 600.0  # How long the file may stop growing.
 
 
 def save(config: Config, file: Path) -> dict[str, Any]:
     """Save everything acknowledged so far, while the cluster keeps running. Returns the same as `status`. Raises
     Refusal, OSError."""
-    with working(config):
+    with lock_scratch(config):
         if os.path.lexists(file):
             raise Refusal(f"{file} exists", "name a new file")
         with verified_draft(config, file) as about:
@@ -51,10 +48,9 @@ def save(config: Config, file: Path) -> dict[str, Any]:
 
 
 @contextmanager
-def working(config: Config) -> Iterator[None]:
-    """Only one process saves at a time, so it can delete what a killed one has left. Raises Refusal, OSError."""
-    if not config.master:
-        raise Refusal("this host is a node, not a master", "run it on a master")
+def lock_scratch(config: Config) -> Iterator[None]:
+    """Lock the scratch directory, and delete the leftovers of killed processes. Raises Refusal, OSError."""
+    require_master(config)
     scratch = config.paths.snapshot_scratch
 
     def clean() -> None:
@@ -62,7 +58,7 @@ def working(config: Config) -> Iterator[None]:
             shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
 
     make_directory(scratch, 0o700)
-    with alone(scratch):
+    with lock_directory(scratch):
         clean()
         try:
             yield
@@ -76,8 +72,8 @@ def draft_of(file: Path) -> Path:
 
 @contextmanager
 def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
-    """Write and verify the draft of `file`, within `working`. Yields the same as `status`; the caller may `publish` it.
-    Raises Refusal, OSError."""
+    """Write and verify the draft of `file`, and yield its description. The caller holds `lock_scratch`, and may
+    `publish` the draft. Raises Refusal, OSError."""
     draft = draft_of(file)
     recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
     # The master has none of the administrator's private keys. It verifies with one that it forgets afterwards.
@@ -85,18 +81,20 @@ def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
     try:
         draft.unlink(missing_ok=True)
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as out:
-            about, data = saved_store(config)
+            about, data = save_store(config)
             backup_settings.require_space(config, file.parent, data.stat().st_size)
-            snapshot_file.write(out, about, files_of(config), data, [*recipients, *map(age.recipient_of, identities)])
+            snapshot_file.write(
+                out, about, collect_files(config), data, [*recipients, *map(age.recipient_of, identities)]
+            )
             data.unlink()
             out.flush()
             os.fsync(out.fileno())
             os.posix_fadvise(out.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # verify the disk, not the cache
-        yield loaded(draft, identities, config.paths.snapshot_scratch).about
+        yield trial_restore(draft, identities, config.paths.snapshot_scratch).about
     except OSError as cause:
         if cause.filename in (None, str(draft)):
             cause.filename = file
-        raise refused_by_machine(cause) from None
+        raise os_error_refusal(cause) from None
     finally:
         with suppress(OSError):
             draft.unlink()
@@ -107,9 +105,9 @@ def publish(file: Path) -> None:
     sync_directory(file.parent)
 
 
-def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
+def save_store(config: Config) -> tuple[dict[str, Any], Path]:
     """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
-    found = group(config)
+    found = get_members(config)
     # The server writes to the store's disk, before the size of the file is known.
     backup_settings.require_free(config.paths.data_dir, found["live_bytes"] + backup_settings.STORE_RESERVE_BYTES)
     about = {
@@ -117,10 +115,10 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
         "group": found.get("group"),
         "taken": format_time(datetime.datetime.now(datetime.UTC)),
         "by": config.node_name,
-        "masters": masters.known(config),
+        "masters": masters.known_addresses(config),
         "settings": config.shared(),
     }
-    with failing_as("cannot save a snapshot"):
+    with translate_api_errors("cannot save a snapshot"):
         if found["standing"]["serves"] or found["standing"].get("leader") is not None:
             call(config, "GET", "/api/v1/namespaces/default")  # a read waits until this master has caught up
         else:
@@ -130,11 +128,11 @@ def saved_store(config: Config) -> tuple[dict[str, Any], Path]:
     return about, data
 
 
-def files_of(config: Config) -> dict[str, bytes]:
-    """Call it after the store was saved: keys of Secrets are only added. Raises Refusal, OSError."""
-    with alone(config.paths.data_dir):  # a rotation replaces them one by one
+def collect_files(config: Config) -> dict[str, bytes]:
+    """Call this after saving the store, so that it includes all keys of the Secrets. Raises Refusal, OSError."""
+    with lock_directory(config.paths.data_dir):  # a rotation replaces them one by one
         files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
-    files[SECURITY_SETTINGS] = json.dumps(security.shared(config)).encode()
+    files[SECURITY_SETTINGS] = json.dumps(security.shared_settings(config)).encode()
     if (keys := encryption.backup_keys(config)) is not None:
         files[ENCRYPTION_KEYS] = keys
     return files
@@ -169,12 +167,12 @@ def status(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
 
 
 def verify(file: Path, identities: Sequence[bytes] = ()) -> dict[str, Any]:
-    """The same, after a trial restore into a temporary directory. Raises Refusal, OSError."""
+    """Restore a snapshot into a temporary directory, and return its description. Raises Refusal, OSError."""
     with tempfile.TemporaryDirectory(prefix="knarr-verify-") as scratch:
-        return loaded(file, identities, Path(scratch)).about
+        return trial_restore(file, identities, Path(scratch)).about
 
 
-def loaded(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
+def trial_restore(file: Path, identities: Sequence[bytes], scratch: Path) -> Contents:
     contents = snapshot_file.read(file, identities, scratch / "data")
     create_store(file, scratch / "store", scratch / "data", "trial", "127.0.0.1:1", 0)
     return contents

@@ -24,12 +24,12 @@ from knarr.cluster.config import Config, load
 from knarr.cluster.pki.prepare import LOST_AND_FOUND, has_only_kept_volumes
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.registration import CONTROL_PLANE
-from knarr.cluster.supervision.supervisor import supervisor_of
+from knarr.cluster.supervision.processes import supervisor_of
+from knarr.cluster.waiting import Say
 from knarr.kits import tree
 
-Say = Callable[[str], None]
-API_SECONDS_MAX = 5.0  # a broken cluster is a common reason to delete one
-MEASURED_FILES_MAX = 20_000  # of one volume, so that the list comes at once
+API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
+MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
 HOSTS_LISTED_MAX = 20
 SETTINGS_FILES = ("config.copy", "config.json")
 """They are deleted last, in this order, so that an interrupted deletion can be repeated."""
@@ -37,13 +37,10 @@ SETTINGS_FILES = ("config.copy", "config.json")
 
 @dataclass(frozen=True, slots=True)
 class Volume:
-    """is_inside: whether it is deleted with the data directory. is_current: whether the details are from the API,
-    rather than from the last mount."""
-
     path: Path
     details: Record
-    is_inside: bool
-    is_current: bool = False
+    is_inside: bool  # It is deleted with the data directory.
+    is_current: bool = False  # The details come from the API, not from the last mount.
 
     @property
     def is_disposable(self) -> bool:
@@ -79,7 +76,7 @@ def _get(config: Config, path: str) -> dict[str, Any]:
     return call(config, "GET", f"/api/v1/{path}", seconds=API_SECONDS_MAX)
 
 
-def announce(config: Config, say: Say, leaving: bool = False) -> list[str]:
+def report_impact(config: Config, say: Say, leaving: bool = False) -> list[str]:
     """List what deleting this host's data affects. Returns the names of the volumes that are to be deleted."""
     may_ask = leaving or supervisor_of(config) is not None
     volumes = volumes_in(config.paths.data_dir, config.volumes_dir)
@@ -138,7 +135,7 @@ def _say_backups(config: Config, say: Say) -> None:
 
 def _say_hosts(config: Config, may_ask: bool, leaving: bool, say: Say) -> None:
     own = config.server_url.removeprefix("https://") if config.master else ""
-    other_masters = [each for each in masters.known(config) if each != own]
+    other_masters = [each for each in masters.known_addresses(config) if each != own]
     hosts, nodes = [f"{each} (master, as last known)" for each in other_masters], None
     if config.master and may_ask:
         with suppress(ApiError, Refusal):
@@ -169,7 +166,7 @@ def purge(directory: str, say: Say, confirm: Callable[[str], None] | None) -> No
     data_dir = Path(directory)
     if not has_only_kept_volumes(data_dir):
         config = load(directory)
-        announce(config, say)
+        report_impact(config, say)
         if confirm is not None:
             what = "the cluster's data" if config.master else "this node"
             confirm(f"Delete {what} in {directory}?")

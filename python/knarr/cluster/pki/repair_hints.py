@@ -5,17 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from knarr.cluster.api import masters
-from knarr.cluster.config import load, remembered
+from knarr.cluster.config import load, saved_settings
 from knarr.cluster.paths import Paths
+from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER
 
-JOIN_AGAIN = (
-    "run `knarr join` again, with the command that `knarr token create --print-join-command` prints on a master;"
-    " volumes stay"
-)
-JOIN_AS_MASTER = (
-    "run `knarr join --master`, with the command that `knarr token create --master --print-join-command` prints on a"
-    " working master; volumes stay"
-)
 RENEW = "run `knarr certs renew`"
 RESTORE = (
     "restore it from a copy. Every backup has the keys too: run `knarr down`, then `knarr snapshot restore FILE`,"
@@ -24,10 +17,10 @@ RESTORE = (
 CLUSTER_KEYS = ("ca.crt", "ca.key", "sa.key")
 
 
-def for_file(path: Path) -> str:
-    """For a missing or damaged file in `pki`."""
+def repair_hint(path: Path) -> str:
+    """The hint for a missing or damaged file in `pki`."""
     paths = Paths(path.parent.parent)
-    if not remembered(str(paths.data_dir)):
+    if not saved_settings(str(paths.data_dir)):
         was_node = paths.kubeconfig("agent").exists() and not paths.kubeconfig("controllers").exists()
         return JOIN_AGAIN if was_node else RESTORE
     config = load(str(paths.data_dir))
@@ -35,6 +28,6 @@ def for_file(path: Path) -> str:
         return JOIN_AGAIN
     if path.name not in CLUSTER_KEYS:
         return RENEW
-    if len(masters.known(config)) > 1:
+    if len(masters.known_addresses(config)) > 1:
         return f"restore it from another master, or {JOIN_AS_MASTER}"
     return RESTORE

@@ -23,32 +23,26 @@ from knarr.kits.crypto.pem import key_id
 
 NAMESPACE, SECRET, FIELD = "kube-system", "knarr-keys", "rotation"
 FILE: Final = "rotation.state"
-ANNOTATION: Final = "knarr.dev/keys"  # of a Node: the serial of the state that its host has followed
+ANNOTATION: Final = "knarr.dev/keys"  # A Node's annotation with the serial that its host has loaded.
 CA, SERVICE_ACCOUNT = KEYS = ("ca", "service-account")
 TRUSTED, SIGNING, RENEWED, RETIRED = STAGES = ("trusted", "signing", "renewed", "retired")
 
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """Certificates and keys are PEM blocks. The first of `authorities` and of `token_keys` is the one that signs.
+    """Certificates and keys are PEM blocks. The first of `authorities` and of `token_keys` is the one that signs."""
 
-    serial: grows with each stage. started: seconds since the epoch. keys: those of KEYS that are replaced.
-    raft_authorities, front_proxy_authorities: in the order of `authorities`; empty if there is only the signer's.
-    chain: each CA, signed by its predecessor, the newest first. retired: CAs that other servers must forget.
-    sealed: the new private keys, encrypted under the old key of the CA.
-    """
-
-    serial: int
+    serial: int  # Grows with each stage.
     stage: str
-    started: int
-    keys: list[str]
+    started: int  # In seconds since the epoch.
+    keys: list[str]  # Which of KEYS are being replaced.
     authorities: list[str]
     token_keys: list[str]
-    raft_authorities: list[str]
-    front_proxy_authorities: list[str]
-    chain: list[str]
-    retired: list[str]
-    sealed: str
+    raft_authorities: list[str]  # In the order of `authorities`; empty if there is only the signer's.
+    front_proxy_authorities: list[str]  # Ordered like `raft_authorities`.
+    chain: list[str]  # Each CA, signed by its predecessor, the newest first.
+    retired: list[str]  # Other servers must stop trusting these CAs.
+    sealed: str  # The new private keys, encrypted with the old CA key.
 
     @property
     def old_token_keys(self) -> list[str]:
@@ -56,7 +50,7 @@ class Rotation:
         return [key_id(key) for key in self.token_keys[1:]] if self.stage == RENEWED else []
 
 
-def parsed(document: str) -> Rotation:
+def parse(document: str) -> Rotation:
     """The state in a document, whether its signature is valid or not. Raises ValueError."""
     try:
         fields = json.loads(json.loads(document)["state"])
@@ -65,31 +59,31 @@ def parsed(document: str) -> Rotation:
         raise ValueError("it is not the state of a rotation") from None
 
 
-def value_in(secret: Mapping[str, Any] | None, key: str) -> str:
+def secret_value(secret: Mapping[str, Any] | None, key: str) -> str:
     """One value of the Secret; "" if it has none."""
     return base64.b64decode(((secret or {}).get("data") or {}).get(key) or "").decode(errors="replace")
 
 
 def document_in(secret: Mapping[str, Any] | None) -> str:
-    return value_in(secret, FIELD)
+    return secret_value(secret, FIELD)
 
 
-def own_document(pki: Path) -> str:
-    """This host's copy; "" if it has none, or a damaged one, which the cluster's then replaces."""
+def local_document(pki: Path) -> str:
+    """This host's copy of the document; "" if it is missing or damaged."""
     try:
         document = (pki / FILE).read_text()
-        parsed(document)
+        parse(document)
     except (FileNotFoundError, ValueError):
         return ""
     return document
 
 
-def own(pki: Path) -> Rotation | None:
-    document = own_document(pki)
-    return parsed(document) if document else None
+def read_local(pki: Path) -> Rotation | None:
+    document = local_document(pki)
+    return parse(document) if document else None
 
 
 def is_switching(pki: Path) -> bool:
     """Whether other masters may have other private keys than this one, which can be one stage behind them."""
-    state = own(pki)
+    state = read_local(pki)
     return state is not None and state.stage in (TRUSTED, SIGNING)

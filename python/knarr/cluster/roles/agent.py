@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from knarr.agent import AgentConfig, AgentError, run
 from knarr.cluster.api import masters
-from knarr.cluster.config import Config
+from knarr.cluster.config import Config, is_primary
 from knarr.cluster.pki import kubeconfig
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import node_key_follower
@@ -33,7 +33,7 @@ def for_cluster(config: Config) -> None:
     """Run the node of this data directory until SIGTERM."""
     paths = config.paths
     dns = config.service_address(10)
-    thresholds = node_settings.thresholds(config.eviction_hard)
+    thresholds = node_settings.parse_thresholds(config.eviction_hard)
     agent = AgentConfig(
         kubeconfig=paths.kubeconfig("agent"),
         node_name=config.node_name,
@@ -55,10 +55,10 @@ def for_cluster(config: Config) -> None:
         renewal_failures=paths.renewal_failures,
         labels=registration.labels(config.labels),
         taints=registration.taints(config.initial_taints),
-        host_paths=config.real and config.primary,
+        host_paths=config.real and is_primary(config),
         max_pods=config.max_pods,
         pod_max_pids=config.pod_max_pids if config.pod_max_pids > 0 else None,
-        system_reserved=node_settings.reserved(config.system_reserved),
+        system_reserved=node_settings.parse_reserved(config.system_reserved),
         eviction_hard=thresholds or None,
         system_reserved_memory=0 if thresholds else AgentConfig.system_reserved_memory,
         cluster_domain=config.cluster_domain,
@@ -71,19 +71,19 @@ def for_cluster(config: Config) -> None:
         own_logs={role: paths.log(role) for role in ("supervisor", "server", "controllers", "agent")}
         | {"containerd": paths.agent / "containerd" / "containerd.log"},
     )
-    forwarder = masters.forward(config)
+    forwarder = masters.start_forwarder(config)
 
-    def heard(known: Sequence[str], serving: Sequence[str]) -> None:
+    def on_masters(known: Sequence[str], serving: Sequence[str]) -> None:
         forwarder.set_masters(known)
         forwarder.set_serving(serving)
         if config.master:
             try:
                 kubeconfig.write_admin(config)
             except (Refusal, OSError) as error:
-                log.warning("the kubeconfig could not be written: error=%s", error)
+                log.warning("the kubeconfig could not be written", extra={"error": str(error)})
 
     async def follow_masters(_companion: Companion) -> None:
-        await masters.follow(config, heard)
+        await masters.follow(config, on_masters)
 
     async def follow_group(_companion: Companion) -> None:
         await masters.follow_group(config, forwarder)
@@ -96,14 +96,19 @@ def for_cluster(config: Config) -> None:
         await node_key_follower.follow_on_node(config, companion)
 
     # hollow pods have no network
-    with node_netns.claimed(config) if config.real else nullcontext():
+    with node_netns.hold_claim(config) if config.real else nullcontext():
         start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys))
 
 
 def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
     """The host and port of each server that this host depends on. The masters must reach a new member before its
     address is known here, so the port for replication counts on all hosts."""
-    named = (config.join, config.control_plane_endpoint, *masters.known(config), *store_settings.members(config))
+    named = (
+        config.join,
+        config.control_plane_endpoint,
+        *masters.known_addresses(config),
+        *store_settings.members(config),
+    )
     servers = (urlsplit(f"//{each}") for each in named if each)
     return (("", config.port + 1), *((each.hostname, each.port or HTTPS_PORT) for each in servers if each.hostname))
 
@@ -124,7 +129,7 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     try:
         run(
             replace(config, proxy_kubeconfig=proxy_kubeconfig, dns_address=dns),
-            on_ready=notify.ready,
+            on_ready=notify.report_ready,
             companions=companions if config.runtime == "hollow" else (*companions, images),
         )
     except AgentError as error:

@@ -1,4 +1,4 @@
-"""A running master's place in its group: keeps the record current, and stops the server when it must not serve."""
+"""Keeps a running master's group record current, and stops the server when it must not serve."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
 
 if TYPE_CHECKING:
-    from knarr.apiserver import ApiServer
+    from knarr import _core
 
 RECORD_SECONDS = 1.0
-ASK_SECONDS = 5.0
+PROBE_SECONDS = 5.0
 GROUP = "/knarr/v1/group"
 log = logging.getLogger(__name__)
 
@@ -28,26 +28,31 @@ log = logging.getLogger(__name__)
 class GroupWatch:
     """Create it before the server listens. It sets `stop` when the server has to end. Raises OSError."""
 
-    def __init__(self, config: Config, server: ApiServer, stop: threading.Event) -> None:
-        self._config, self._server, self._stop = config, server, stop
+    def __init__(self, config: Config, store: _core.Store, gateway: _core.Gateway, stop: threading.Event) -> None:
+        self._config = config
+        self._store = store
+        self._gateway = gateway
+        self._stop = stop
         self._lock = threading.Lock()
         self._refusal: Refusal | None = None
         self._threads = [
-            threading.Thread(target=self._repeat, args=(self._keep_record, RECORD_SECONDS), name="knarr-record"),
+            threading.Thread(target=self._repeat, args=(self._check_store, RECORD_SECONDS), name="knarr-record"),
             threading.Thread(
-                target=self._repeat, args=(self._ask_masters, ASK_SECONDS), name="knarr-masters", daemon=True
+                target=self._repeat, args=(self._probe_masters, PROBE_SECONDS), name="knarr-masters", daemon=True
             ),
         ]
-        known, cluster = group_record.read(config), server.store.members()[0]
+        known, cluster = group_record.read(config), store.members()[0]
         record = known if known is not None and known.group.id == cluster else Record(Group(cluster))
-        member = server.store.standing()["member"]
+        member = store.standing()["member"]
         self._record = dataclasses.replace(record, member=member, address=masters.own_address(config))
         self._saved: Record | None = None
         self._store_inode, self._files = self._lock_inode(), store_guard.StoreFiles.of(config)
-        (config.paths.store / store_guard.RESCUED).unlink(missing_ok=True)
+        (config.paths.store / store_guard.RESCUE_MARKER).unlink(missing_ok=True)
         self._announce()
         self._record_progress()
-        server.hear_of_group = self._hear_of
+
+    def group(self) -> dict[str, Any]:
+        return dataclasses.asdict(self._record.group)
 
     def start(self) -> None:
         for thread in self._threads:
@@ -73,8 +78,7 @@ class GroupWatch:
 
     def _announce(self) -> None:
         group = self._record.group
-        self._server.gateway.set_group(f"{group.id}/{group.recoveries}/{group.founded}/{self._record.member}")
-        self._server.group = dataclasses.asdict(group)
+        self._gateway.set_group(f"{group.id}/{group.recoveries}/{group.founded}/{self._record.member}")
         if not self._config.store:
             group_record.write_label(self._config.paths.store, group)
 
@@ -82,7 +86,7 @@ class GroupWatch:
         with self._lock:
             self._record = dataclasses.replace(self._record, **changes)
             if self._record != self._saved and not self._is_deleted():
-                with suppress(OSError):  # a full disk; an older record only proves less
+                with suppress(OSError):  # The disk may be full. An outdated record is still safe.
                     group_record.write(self._config, self._record)
                     self._saved = self._record
 
@@ -91,14 +95,14 @@ class GroupWatch:
         paths = self._config.paths
         return not paths.config.exists() and not paths.config_copy.exists()
 
-    def _refuse(self, refusal: Refusal) -> None:
+    def _stop_serving(self, refusal: Refusal) -> None:
         log.error("stopping", extra={"reason": refusal.message})
         self._refusal = self._refusal or refusal
-        self._server.gateway.set_ready("group", False)
+        self._gateway.set_ready("group", False)
         self._stop.set()
 
     def _record_progress(self) -> None:
-        standing, members = self._server.store.standing(), self._server.store.members()[1]
+        standing, members = self._store.standing(), self._store.members()[1]
         listed = {each["name"]: masters.api_address(each["address"]) for each in members if each["address"]}
         if self._config.store:  # etcd lists only the masters that run
             self._update(masters=self._record.masters | listed)
@@ -108,15 +112,15 @@ class GroupWatch:
         applied = max(self._record.applied, standing["applied"])
         self._update(applied=applied, masters=listed if is_current else self._record.masters)
 
-    def _keep_record(self) -> None:
-        standing = self._server.store.standing()
+    def _check_store(self) -> None:
+        standing = self._store.standing()
         if standing["removed"]:
             self._update(removed=True)
-            self._refuse(store_guard.removed())
+            self._stop_serving(store_guard.removed_error())
         elif lost := standing.get("lostEntry"):
-            self._update(applied=lost)  # so that it refuses to start, whether or not the others still know
+            self._update(applied=lost)  # The next start then fails too, even if the other masters have forgotten.
             message = f"this master's data was rolled back: it lacks entry {lost}, which the others know it had"
-            self._refuse(Refusal(message, store_guard.REPLACE))
+            self._stop_serving(Refusal(message, store_guard.REPLACE_HINT))
         else:
             self._record_progress()
             self._check_files()
@@ -129,7 +133,7 @@ class GroupWatch:
             return None
 
     def _check_files(self) -> None:
-        """A store goes on writing to files that were deleted, and would acknowledge writes that no start finds."""
+        """Stop if the store's files were deleted. It would go on acknowledging writes that a restart loses."""
         config = self._config
         if config.store or self._is_deleted():
             return
@@ -138,60 +142,60 @@ class GroupWatch:
             if files.can_follow(self._files) and self._lock_inode() in (self._store_inode, None):
                 self._files = files
                 return
-        self._server.gateway.set_ready("group", False)
-        if not peers.fellow_masters(config):
+        self._gateway.set_ready("group", False)
+        if not peers.peer_addresses(config):
             self._rescue()
         message = f"files in {config.paths.store} were deleted or replaced while in use"
-        self._refuse(Refusal(message, store_guard.cure(config)))
+        self._stop_serving(Refusal(message, store_guard.repair_hint(config)))
 
     def _rescue(self) -> None:
         """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
         copy = self._config.paths.run / "rescued"
         try:
-            self._server.gateway.stop()
+            self._gateway.stop()
             self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
             # An `rm -r` that is still at work cannot remove a directory that has a new file.
             group_record.write_label(self._config.paths.store, self._record.group)
-            self._server.store.save(copy)
-            (self._config.paths.store / store_guard.RESCUED).touch()
+            self._store.save(copy)
+            (self._config.paths.store / store_guard.RESCUE_MARKER).touch()
         except OSError as error:
             log.error("the store could not be saved from memory", extra={"error": str(error)})
         finally:
             copy.unlink(missing_ok=True)
 
-    def _ask_masters(self) -> None:
+    def _probe_masters(self) -> None:
         record = self._record
         fellows = list(record.others(self._config.node_name).values())
         former = [each for each in record.former if each not in record.masters.values()]
-        for peer in peers.ask(self._config, [*fellows, *former]):
+        for peer in peers.probe(self._config, [*fellows, *former]):
             if peer.group is None or self._stop.is_set():
                 continue
             if record.group.succeeds(peer.group):
-                self._tell(peer.address)
+                self._notify_stale_master(peer.address)
             elif peer.address in fellows:
-                self._meet(peer.group)
+                self._observe_group(peer.group)
 
-    def _hear_of(self, named: Any) -> None:
-        if (group := group_record.group_in(named)) is None:
+    def on_peer_group(self, named: Any) -> None:
+        if (group := group_record.parse_group(named)) is None:
             raise StatusError.bad_request("group must have id, recoveries and founded")
-        self._meet(group)
+        self._observe_group(group)
 
-    def _meet(self, group: Group) -> None:
+    def _observe_group(self, group: Group) -> None:
         own = self._record.group
         if group.succeeds(own):
             self._update(superseded_by=group)
-            self._refuse(store_guard.superseded(self._record))
+            self._stop_serving(store_guard.superseded_error(self._record))
         elif group.id == own.id and group.founded > own.founded:  # this master had lost its record
             self._update(group=group)
             with suppress(OSError):  # the next start writes the label
                 self._announce()
 
-    def _tell(self, address: str) -> None:
-        """A master of an earlier group may not know where this one is."""
+    def _notify_stale_master(self, address: str) -> None:
+        """Announce this group to a master of an earlier one, which may not know this address."""
         from knarr.client.errors import ApiError
         from knarr.cluster.api.admin_client import call_at
 
         try:
-            call_at(self._config, address, "POST", GROUP, {"group": self._server.group})
+            call_at(self._config, address, "POST", GROUP, {"group": self.group()})
         except (ApiError, Refusal) as error:
             log.warning("a master of an earlier group still runs", extra={"master": address, "error": str(error)})

@@ -17,17 +17,16 @@ from typing import TYPE_CHECKING
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import rotation_state
-from knarr.cluster.pki.prepare import alone
-from knarr.cluster.pki.repair_hints import JOIN_AS_MASTER
+from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.pki.rotation_state import NAMESPACE, SECRET
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.errors import NotFound
 
 if TYPE_CHECKING:
-    from knarr.apiserver import ApiServer, Options
+    from knarr.apiserver.local import Local
 
 POLL_SECONDS = 1.0
-STOP_SECONDS_MAX = 1.0  # for a write of the server's thread; the server's stop ends a longer one
+STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the server aborts a longer one.
 log = logging.getLogger(__name__)
 
 
@@ -35,7 +34,7 @@ def _marker(config: Config, role: str) -> Path:
     return config.paths.run / f"keys.{role}"
 
 
-def loaded(config: Config, role: str) -> int:
+def loaded_serial(config: Config, role: str) -> int:
     """The serial that a process of this master has loaded; 0 if none."""
     try:
         return int(_marker(config, role).read_text())
@@ -44,28 +43,28 @@ def loaded(config: Config, role: str) -> int:
 
 
 def mark_loaded(config: Config, role: str, serial: int) -> None:
-    if serial != loaded(config, role):
+    if serial != loaded_serial(config, role):
         write_private(_marker(config, role), str(serial).encode())
 
 
-def take(config: Config, document: str) -> None:
+def apply_document(config: Config, document: str) -> None:
     """Bring this host's files in line with the cluster's document. Raises Refusal."""
     from knarr.cluster.pki import host_certificates, keyring
 
-    with alone(config.paths.data_dir):
+    with lock_directory(config.paths.data_dir):
         try:
             keyring.adopt(config.paths.pki, document, config.master)
         except ValueError as error:
-            log.warning("ignoring the Secret %s/%s: %s", NAMESPACE, SECRET, error)
-        except keyring.Missed as error:
+            log.warning("ignoring the Secret", extra={"secret": f"{NAMESPACE}/{SECRET}", "error": str(error)})
+        except keyring.MissedKeyError as error:
             raise MissedRotation(str(error), JOIN_AS_MASTER) from None
         host_certificates.ensure(config)
 
 
 def _is_earlier(document: str, other: str) -> bool:
-    """After a start, a master's store is behind its files for a moment."""
+    """Compare two documents' serials. After a start, a master's store briefly lags behind its files."""
     try:
-        return rotation_state.parsed(document).serial < rotation_state.parsed(other).serial
+        return rotation_state.parse(document).serial < rotation_state.parse(other).serial
     except (ValueError, TypeError):
         return False
 
@@ -75,18 +74,20 @@ class MissedRotation(Refusal):
 
 
 class ServerFollower:
-    """The server's part. It has a thread of its own, because the server's other tasks may wait for a leader."""
+    """Follows rotations in the server. It has its own thread, because other tasks may wait for a leader."""
 
-    def __init__(self, config: Config, server: ApiServer, options: Options) -> None:
-        self._config, self._server, self._options = config, server, options
-        self._seen = rotation_state.own_document(config.paths.pki)
-        self._is_due = bool(self._seen) and rotation_state.parsed(self._seen).serial != loaded(config, "server")
+    def __init__(self, config: Config, local: Local, reload_certificates: Callable[[], None]) -> None:
+        self._config = config
+        self._local = local
+        self._reload_certificates = reload_certificates
+        self._seen = rotation_state.local_document(config.paths.pki)
+        self._is_due = bool(self._seen) and rotation_state.parse(self._seen).serial != loaded_serial(config, "server")
         self._failure = ""
         self._missed: MissedRotation | None = None
         self._thread: threading.Thread | None = None
 
     def catch_up(self) -> None:
-        """Take the state that the store has, before the server serves. Raises MissedRotation."""
+        """Load the state from the store, before the server listens. Raises MissedRotation."""
         self._attempt(self._load)
         self.raise_if_missed()
 
@@ -116,7 +117,7 @@ class ServerFollower:
             step()
             self._failure = ""
         except Exception as error:  # noqa: BLE001 - the thread must go on
-            # A rotation waits for every member of an embedded store, so there the state is that of an old snapshot.
+            # On an embedded store a rotation waits for all members, so the state must be from an old snapshot.
             if isinstance(error, MissedRotation) and self._config.store:
                 self._missed = error
             elif str(error) != self._failure:
@@ -127,7 +128,7 @@ class ServerFollower:
         try:
             # any revision will do, so that the read never waits for a majority of the masters
             query = {"resourceVersion": "0"}
-            secret = self._server.local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
+            secret = self._local.request("get", "", "v1", "secrets", NAMESPACE, SECRET, query=query)
         except NotFound:
             return ""
         return rotation_state.document_in(secret)
@@ -135,13 +136,13 @@ class ServerFollower:
     def _load(self) -> None:
         document = self._document()
         if document and document != self._seen and not _is_earlier(document, self._seen):
-            take(self._config, document)
-            self._server.reload_certificates(self._options)
+            apply_document(self._config, document)
+            self._reload_certificates()
             self._seen, self._is_due = document, True
 
     def _follow(self) -> None:
         self._load()
-        if self._is_due and (state := rotation_state.own(self._config.paths.pki)):
+        if self._is_due and (state := rotation_state.read_local(self._config.paths.pki)):
             self._publish_client_ca(state)
             mark_loaded(self._config, "server", state.serial)
             log.info("followed the rotation of the keys", extra={"stage": state.stage})
@@ -152,4 +153,4 @@ class ServerFollower:
         from knarr.cluster.pki.keyring import without_retired
 
         ca, front_proxy = ((self._config.paths.pki / name).read_text() for name in ("ca.crt", "front-proxy-ca.crt"))
-        publish_client_ca(self._server.local, ca, front_proxy, lambda bundle: without_retired(bundle, state))
+        publish_client_ca(self._local, ca, front_proxy, lambda bundle: without_retired(bundle, state))

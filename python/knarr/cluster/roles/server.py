@@ -10,6 +10,7 @@ import time
 from typing import Any
 
 from knarr.apiserver import ApiServer, Options
+from knarr.apiserver.options import HostHooks
 from knarr.apiserver.quota import MasterQuota
 from knarr.apiserver.routes.join import requires_raft_ca
 from knarr.cluster import store_guard
@@ -17,18 +18,18 @@ from knarr.cluster.api import group_record, masters
 from knarr.cluster.backup.backup_timer import BackupTimer
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import raft_ca, rotation_state
-from knarr.cluster.pki.prepare import alone, prepare
+from knarr.cluster.pki.prepare import lock_directory, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.roles import key_followers, master_node, service_range
 from knarr.cluster.roles.group_watch import GroupWatch
 from knarr.cluster.roles.metrics import master_metrics
 from knarr.cluster.settings import admission, audit, authentication, log_config, security, store_quota, store_settings
-from knarr.cluster.supervision import notify
-from knarr.cluster.supervision.supervisor import role_of
+from knarr.cluster.supervision import log_level, notify
+from knarr.cluster.supervision.processes import role_of
 from knarr.errors import OpenError
 
 # How often the certificate files are checked.
-LOOK_SECONDS = 10
+POLL_SECONDS = 10
 # After a start, the Node is labelled as soon as the agent has registered it.
 REGISTRATION_POLL_SECONDS = 0.05
 REGISTRATION_SECONDS_MAX = 60
@@ -45,49 +46,34 @@ def run(config: Config) -> None:
         raise Refusal(
             f"a server already runs on {paths.data_dir}", "check `knarr status`, or stop it with `knarr down`"
         )
-    store_settings.refuse(config)
+    store_settings.check_etcd(config)
     store_guard.check(config)
     prepare(config)
+    if not notify.is_supervised():  # Without a supervisor, this is the start of the host.
+        paths.log_level.unlink(missing_ok=True)
+    log_level.follow(config)
     stop = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda _number, _frame: stop.set())
-    options = Options(
-        store_dir=str(paths.store),
-        pki_dir=str(paths.pki),
-        address=config.node_ip,
-        port=config.port,
-        service_cidr=config.service_cidr,
-        node_ports=config.node_ports,
-        settings=config.shared(),
-        pod_ranges=(config.cluster_cidr, config.node_prefix),
-        scheduler_config=config.scheduler_config,
-        member=None if config.store else member(config),
-        etcd=store_settings.connection(config) if config.store else None,
-        shares=store_settings.told(config),
-        logs=log_config.log_settings(config),
-        audit=audit.options(config),
-        security=security.shared(config),
-        security_fingerprints=security.fingerprints(security.shared(config)),
-        encryption_file=config.encryption_provider_config,
-        encrypt_new=not config.join,
-        login=authentication.for_server(config, security.contents(config)),
-        admission=admission.for_server(config, security.contents(config)),
-        checkpoint=store_guard.checkpoint(config),
-        quota=MasterQuota(store_quota.own_bytes(config), config.node_name, bool(config.store_quota)),
+    # The server calls the hooks only while it listens, and `watch` exists by then.
+    hooks = HostHooks(
+        metrics=lambda: master_metrics(config),
+        is_rotating_keys=lambda: rotation_state.is_switching(paths.pki),
+        group=lambda: watch.group(),
+        on_peer_group=lambda group: watch.on_peer_group(group),
+        set_log_level=lambda level: log_level.override(config, level),
     )
+    options = server_options(config, hooks)
     try:
         server = ApiServer.open(options)
     except OpenError as error:
         is_unusable = getattr(error.__cause__, "unusable", False)
-        raise Refusal(str(error), store_guard.cure(config) if is_unusable else error.hint) from None
-    server.host_metrics = lambda: master_metrics(config)
-    if server.encryption is not None:
-        server.encryption.shared_keys_may_differ = lambda: rotation_state.is_switching(paths.pki)
+        raise Refusal(str(error), store_guard.repair_hint(config) if is_unusable else error.hint) from None
     if config.store:
         write_private(config.paths.external, b"")
-    keys = key_followers.ServerFollower(config, server, options)
+    keys = key_followers.ServerFollower(config, server.local, lambda: server.reload_certificates(options))
     backups = BackupTimer(config, lambda text: server.gateway.set_metrics("backups", text))
-    watch = GroupWatch(config, server, stop)
+    watch: GroupWatch = GroupWatch(config, server.store, server.gateway, stop)
     try:
         watch.start()
         keys.catch_up()
@@ -95,18 +81,18 @@ def run(config: Config) -> None:
         server.start(options)
         keys.start(stop)
         is_migrated = finish_migration(server, config)
-        supervised = notify.awaited()
-        notify.ready()
+        supervised = notify.is_supervised()
+        notify.report_ready()
         backups.start()
         # a signal interrupts the wait, and its handler runs in between
-        shown = written(config)
-        if supervised:  # otherwise no agent follows
+        shown = certificate_mtimes(config)
+        if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
-        while not stop.wait(LOOK_SECONDS):
-            is_migrated = is_migrated or finish_migration(server, config)  # again, it would recreate deleted data
+        while not stop.wait(POLL_SECONDS):
+            is_migrated = is_migrated or finish_migration(server, config)  # A repeat could recreate deleted files.
             is_range_confirmed = is_range_confirmed or service_range.confirm(server.local, config)
             master_node.reconcile(server.local, config)
-            if (now := written(config)) != shown and reloaded(server, options):
+            if (now := certificate_mtimes(config)) != shown and try_reload(server, options):
                 shown = now
         watch.raise_if_refused()
         keys.raise_if_missed()
@@ -118,6 +104,34 @@ def run(config: Config) -> None:
         keys.join()
         server.stop()
         watch.finish()
+
+
+def server_options(config: Config, hooks: HostHooks) -> Options:
+    return Options(
+        store_dir=str(config.paths.store),
+        pki_dir=str(config.paths.pki),
+        address=config.node_ip,
+        port=config.port,
+        service_cidr=config.service_cidr,
+        node_ports=config.node_ports,
+        settings=config.shared(),
+        pod_ranges=(config.cluster_cidr, config.node_prefix),
+        scheduler_config=config.scheduler_config,
+        member=None if config.store else member_options(config),
+        etcd=store_settings.connection(config) if config.store else None,
+        shares=store_settings.settings_for_joining(config),
+        logs=log_config.log_settings(config),
+        audit=audit.options(config),
+        security=security.shared_settings(config),
+        security_fingerprints=security.fingerprints(security.shared_settings(config)),
+        encryption_file=config.encryption_provider_config,
+        encrypt_new=not config.join,
+        login=authentication.login_options(config, security.contents(config)),
+        admission=admission.plugin_settings(config, security.contents(config)),
+        checkpoint=store_guard.checkpoint(config),
+        quota=MasterQuota(store_quota.quota_bytes(config), config.node_name, bool(config.store_quota)),
+        host=hooks,
+    )
 
 
 def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> None:
@@ -136,7 +150,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
     if not requires_raft_ca(server):
         return False
     try:
-        with alone(config.paths.data_dir):  # a renewal must not write the legacy certificate again
+        with lock_directory(config.paths.data_dir):  # a renewal must not write the legacy certificate again
             raft_ca.require(config)
     except (OSError, Refusal) as error:
         log.warning("the Raft port still accepts the cluster's CA", extra={"error": str(error)})
@@ -145,7 +159,7 @@ def finish_migration(server: ApiServer, config: Config) -> bool:
     return True
 
 
-def member(config: Config) -> dict[str, Any]:
+def member_options(config: Config) -> dict[str, Any]:
     """This master's membership in the group of masters."""
     paths = config.paths
     invitation = paths.invitation.read_bytes() if paths.invitation.exists() else None
@@ -161,13 +175,12 @@ def member(config: Config) -> dict[str, Any]:
     }
 
 
-def written(config: Config) -> list[int]:
-    """When the certificates in use were written."""
+def certificate_mtimes(config: Config) -> list[int]:
     names = "apiserver", "kubelet-client", "front-proxy-client"
     return [(config.paths.pki / f"{name}.crt").stat().st_mtime_ns for name in names]
 
 
-def reloaded(server: ApiServer, options: Options) -> bool:
+def try_reload(server: ApiServer, options: Options) -> bool:
     """Load the current certificate files; returns False if they do not match because a key is just being written."""
     try:
         server.reload_certificates(options)

@@ -11,15 +11,13 @@ import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.declarations import S3, Config
 
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
-
-FIELDS: Final = ("snapshot_s3_endpoint", "snapshot_s3_region", "snapshot_s3_credentials", "snapshot_s3_ca")
-REQUIREMENT: Final = "obstore>=0.12,<0.13"  # that of the extra `s3` in pyproject.toml
+FIELDS: Final = tuple(each.field for each in S3)
+REQUIREMENT: Final = "obstore>=0.12,<0.13"  # The same as for the extra `s3` in pyproject.toml.
 DEFAULT_REGION: Final = "us-east-1"
 KEY_NAMES: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
 FILE_BYTES_MAX: Final = 1 << 20
@@ -29,10 +27,8 @@ ENDPOINT: Final = (
 
 
 class Url(NamedTuple):
-    """key: of an object, or a prefix without its last slash; "" for the whole bucket."""
-
     bucket: str
-    key: str
+    key: str  # An object's key, or a prefix without its last slash; "" for the whole bucket.
 
     def __str__(self) -> str:
         return f"s3://{self.bucket}/{self.key}".rstrip("/")
@@ -41,20 +37,17 @@ class Url(NamedTuple):
     def parent(self) -> Url:
         return Url(self.bucket, self.key.rpartition("/")[0])
 
-    def child(self, name: str) -> Url:
-        return Url(self.bucket, f"{self.key}/{name}".lstrip("/"))
-
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """How to reach a server. endpoint: "" for AWS. token: "" unless the keys are temporary. ca: PEM, or empty."""
+    """The address and the credentials of an S3 server."""
 
-    endpoint: str
+    endpoint: str  # Empty for AWS.
     region: str
     key_id: str = field(repr=False)
     secret: str = field(repr=False)
-    token: str = field(repr=False)
-    ca: bytes = field(repr=False)
+    token: str = field(repr=False)  # Empty unless the keys are temporary.
+    ca: bytes = field(repr=False)  # In PEM format, or empty.
 
 
 def is_url(location: str | None) -> bool:
@@ -78,7 +71,7 @@ def parse(text: str) -> Url:
     return Url(bucket, key)
 
 
-def of(config: Config) -> dict[str, Any]:
+def from_config(config: Config) -> dict[str, Any]:
     """The flags `--snapshot-s3-...` of a host, by field."""
     return {name: getattr(config, name) for name in FIELDS}
 
@@ -101,11 +94,11 @@ def require_library() -> None:
         raise Refusal("S3 needs the Python package obstore, which is the extra knarr[s3]", hint)
 
 
-def access(values: Mapping[str, Any]) -> Access:
-    """values: the flags by field. AWS's variables count only without a credentials file. Raises Refusal."""
+def load_access(values: Mapping[str, Any]) -> Access:
+    """Read the S3 settings. AWS's variables count only without a credentials file. Raises Refusal."""
     endpoint, region, credentials, ca = (values.get(name) or "" for name in FIELDS)
     if credentials:
-        source, keys = credentials, _keys_in(credentials)
+        source, keys = credentials, _read_keys(credentials)
     else:
         source, keys = "the environment", [os.environ.get(name.upper(), "") for name in KEY_NAMES]
         endpoint = endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL", "")
@@ -123,8 +116,8 @@ def access(values: Mapping[str, Any]) -> Access:
     return Access(endpoint.rstrip("/"), region or DEFAULT_REGION, key_id, secret, token, certificates)
 
 
-def _keys_in(path: str) -> list[str]:
-    """Those of the profile `default`, or of the only one."""
+def _read_keys(path: str) -> list[str]:
+    """The keys of the profile `default`, or of the only profile."""
     import configparser
 
     flag, parser = "--snapshot-s3-credentials", configparser.ConfigParser(interpolation=None)

@@ -9,19 +9,17 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from knarr.cluster.child import in_child
 from knarr.cluster.refusal import Refusal
-
-if TYPE_CHECKING:
-    from knarr.cluster.config import Config
+from knarr.cluster.settings.declarations import Config
 
 SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")
 PREFIX = re.compile(r"(/[-A-Za-z0-9_.]+)+")
 FILES = ("store_ca", "store_cert", "store_key")
-EXTERNAL = ("store", "store_cluster", *FILES)  # the fields that an embedded store leaves at their defaults
+ETCD_FIELDS = ("store", "store_cluster", *FILES)  # the fields that an embedded store leaves at their defaults
 
 
 def members(config: Config) -> list[str]:
@@ -30,7 +28,7 @@ def members(config: Config) -> list[str]:
 
 
 def refuse_move(directory: str, known: Mapping[str, Any], given: Mapping[str, Any]) -> None:
-    """Other flags do not move existing data. Raises Refusal. known: the saved settings; empty for a new cluster."""
+    """Raises Refusal if --store would switch a cluster's kind of store. `known` has the saved settings, if any."""
     store = given.get("store")
     if not known or store is None or known.get("role") == "node":
         return
@@ -85,12 +83,12 @@ def connection(config: Config) -> dict[str, Any]:
     }
 
 
-def refuse(config: Config) -> None:
+def check_etcd(config: Config) -> None:
     """Report an etcd that cannot be used before anything is written. Raises Refusal."""
     if not config.store or not config.master:
         return
 
-    # a cluster without certificates is new, so nothing can be its data
+    # A new cluster has no id yet, so it owns no data in etcd.
     asked = connection(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
 
     def ask() -> None:
@@ -107,8 +105,8 @@ def refuse(config: Config) -> None:
 HINT = "check --store, --store-ca, --store-cert, --store-key and --store-prefix"
 
 
-def told(config: Config) -> dict[str, Any]:
-    """What a master that joins is told: the settings, and the contents of the files. Raises OSError."""
+def settings_for_joining(config: Config) -> dict[str, Any]:
+    """The etcd settings and file contents that a joining master inherits. Raises OSError."""
     if not config.store:
         return {}
     files = {}

@@ -1,8 +1,8 @@
 """How a role tells the supervisor that it serves, or why it refuses to start.
 
 The supervisor passes the write end of a pipe to each role, with its number in KNARR_NOTIFY_FD. A role writes one
-line of JSON: {"ready": true} or {"refused": "reason", "hint": "what to do"}. A role that was started manually has no
-such pipe and writes to standard error.
+line of JSON: {"ready": true, "version": "..."} or {"refused": "reason", "hint": "what to do"}. A role that was started
+manually has no such pipe and writes to standard error.
 
 Roles that need the server are started together with it, so that they load their modules meanwhile. They have
 KNARR_HELD set, and continue when the supervisor closes their standard input.
@@ -15,8 +15,9 @@ import os
 from typing import Any
 
 from knarr.cluster.refusal import Refusal
+from knarr.kits.build_stamp import BUILD
 
-VARIABLE = "KNARR_NOTIFY_FD"
+FD_VARIABLE = "KNARR_NOTIFY_FD"
 HELD_VARIABLE = "KNARR_HELD"
 
 
@@ -28,23 +29,22 @@ def wait_for_server() -> None:
             os.dup2(nothing.fileno(), 0)
 
 
-def awaited() -> bool:
+def is_supervised() -> bool:
     """Whether a supervisor waits for this process's report."""
-    return VARIABLE in os.environ
+    return FD_VARIABLE in os.environ
 
 
-def ready() -> None:
-    """This role serves."""
-    send({"ready": True})
+def report_ready() -> None:
+    send({"ready": True, "version": str(BUILD)})
 
 
-def refused(refusal: Refusal) -> None:
+def report_refusal(refusal: Refusal) -> None:
     """Report that this role cannot start, and that a restart would not help."""
     send({"refused": refusal.message, "hint": refusal.hint})
 
 
 def send(message: dict[str, Any]) -> None:
-    descriptor = os.environ.pop(VARIABLE, None)
+    descriptor = os.environ.pop(FD_VARIABLE, None)
     if descriptor is None:
         return
     try:

@@ -17,60 +17,63 @@ Pods survive the roles. Only when the machine shuts down is the agent first told
 
 from __future__ import annotations
 
-import fcntl
 import json
+import logging
 import os
 import select
 import signal
 import subprocess
-import sys
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from itertools import pairwise
-from pathlib import Path
-from typing import Any
 
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.supervision import failures, host_watch, notify, systemd
-from knarr.cluster.supervision.failures import last_words
+from knarr.cluster.supervision import failures, host_watch, log_level, notify, systemd
+from knarr.cluster.supervision.failures import last_log_line
+from knarr.cluster.supervision.processes import (
+    STOP_SECONDS_MAX,
+    command,
+    containerd_and_shims,
+    containerd_dir,
+    read_state,
+    try_lock,
+)
+from knarr.kits import log_format
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.log_files import trim
-from knarr.kits.system.paths import socket_dir
-from knarr.kits.system.process import Process, running
+from knarr.kits.system.process import Process
 
-ROLES = ("server", "controllers", "agent")
 STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
 SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this and STOP_SECONDS_MAX
-STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
 START_TRIES_MAX = 3  # for a role that has never served; more attempts would only keep the caller waiting
 STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
 RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
 RENEWAL_RETRY_SECONDS = 60.0
 RENEWAL_SECONDS_MAX = 600.0  # a check that takes longer is stuck
+log = logging.getLogger("knarr.supervisor")
 
 
 @dataclass(slots=True)
 class Role:
-    """One role and its state. notify: the read end of its pipe while it starts. deadline: for that start."""
-
     name: str
     process: Process | None = None
     pidfd: int | None = None
-    notify: int | None = None
+    notify: int | None = None  # The read end of its pipe, while it starts.
     child: subprocess.Popen[bytes] | None = None
     ready: bool = False
     refused: bool = False
-    deadline: Deadline | None = None
+    deadline: Deadline | None = None  # The deadline of its start.
     started_at: float = 0.0
     restart_at: float = 0.0
     backoff: float = BACKOFF_SECONDS_MIN
     restarts: int = 0
-    said: bytes = field(default=b"", repr=False)
+    version: str = ""
+    received: bytes = field(default=b"", repr=False)
 
 
 class Supervisor:
@@ -98,6 +101,8 @@ class Supervisor:
     def run(self) -> None:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
         self.take_lock()
+        self.config.paths.log_level.unlink(missing_ok=True)
+        log_format.set_level(self.config.log_level)
         self.watch_signals()
         failures.forget_refusal(self.config, failures.UP)
         try:
@@ -107,13 +112,13 @@ class Supervisor:
                 self.protect_containers(unit)
             self.start_in_order()
             while not self.stopping:
-                self.turn()
+                self.poll_once()
         finally:
             self.stop()
 
     def take_lock(self) -> None:
         """Allow only one supervisor per data directory."""
-        self.lock = locked(self.config)
+        self.lock = try_lock(self.config)
         if self.lock is None:
             raise Refusal(
                 f"a cluster already runs in {self.config.data_dir}",
@@ -154,6 +159,7 @@ class Supervisor:
             if role.pidfd is None:
                 continue
             role.process, role.ready = process, True
+            role.version = entry.get("version", "")
             failures.forget_refusal(self.config, name)
             role.restarts = int(state["roles"][name].get("restarts", 0))
             role.started_at = time.monotonic()
@@ -165,22 +171,22 @@ class Supervisor:
         """Keep systemd from ending containers, or their shims, before the agent has stopped the pods at shutdown."""
         try:
             unit.stop_before_containers()
-            systemd.move_here(containerd_and_shims(self.config))
+            systemd.move_to_own_cgroup(containerd_and_shims(self.config))
         except (OSError, Refusal) as cause:
-            report(f"pods may not get their grace period at shutdown: {cause}")
+            log.warning("pods may not get their grace period at shutdown", extra={"error": str(cause)})
 
     def start_in_order(self) -> None:
-        """The others need the server, so they are held until it serves."""
+        """Start all roles, but hold the others until the server is ready."""
         server = self.roles.get("server")
         self.holding = server is not None and not server.ready
         for role in self.roles.values():
             if role.process is None and not self.stopping:
                 self.start(role)
         while server is not None and not server.ready and not self.stopping:
-            self.turn()
+            self.poll_once()
         self.announce()
 
-    def release(self) -> None:
+    def release_held_roles(self) -> None:
         """Let the held roles continue once the server serves. If it fails at a restart, they run without it."""
         server = self.roles.get("server")
         if not self.holding or server is None or not (server.ready or (self.announced and server.process is None)):
@@ -199,7 +205,7 @@ class Supervisor:
         if not jump and not has_moved:
             return
         if jump:
-            report(f"the clock has jumped by {jump:+.0f} s, restarting the roles")
+            log.warning("the clock has jumped, restarting the roles", extra={"seconds": round(jump)})
         self.stop_renewal()
         self.stop_roles()
         if jump and self.config.master:  # the server would refuse a CA that is not valid at the new time
@@ -223,9 +229,9 @@ class Supervisor:
             self.stop_renewal()  # it holds the directory's lock, and has the old address
             before, self.config = self.config, host_watch.move(self.config, node_ip)
         except (Refusal, OSError) as cause:
-            report(f"cannot move to a new address, and will try again: {cause}")
+            log.warning("cannot move to a new address, and will try again", extra={"error": str(cause)})
             return False
-        report(f"the address has changed from {before.node_ip} to {node_ip}, restarting the roles")
+        log.warning("the address has changed, restarting the roles", extra={"old": before.node_ip, "new": node_ip})
         return True
 
     def start(self, role: Role) -> None:
@@ -233,14 +239,14 @@ class Supervisor:
         trim(paths.log(role.name))
         reader, writer = os.pipe2(os.O_CLOEXEC)
         is_held = self.holding and role.name != "server"
-        environment = os.environ | {notify.VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
+        environment = os.environ | {notify.FD_VARIABLE: str(writer)} | ({notify.HELD_VARIABLE: "1"} if is_held else {})
         try:
-            with open(paths.log(role.name), "ab", opener=private) as log:
+            with open(paths.log(role.name), "ab", opener=open_private) as log_file:
                 role.child = subprocess.Popen(
                     [*command(), role.name, "--data-dir", self.config.data_dir],
                     stdin=subprocess.PIPE if is_held else subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
+                    stdout=log_file,
+                    stderr=log_file,
                     env=environment,
                     pass_fds=(writer,),
                     start_new_session=True,
@@ -253,13 +259,13 @@ class Supervisor:
         os.set_blocking(reader, False)
         role.process = Process.of(role.child.pid)
         role.pidfd = role.process.open() if role.process else None
-        role.notify, role.said, role.ready, role.refused = reader, b"", False, False
+        role.notify, role.received, role.ready, role.refused = reader, b"", False, False
         role.started_at = time.monotonic()
         if not is_held:
             self.begin_deadline(role)
         self.save_state()
         if role.pidfd is None:
-            self.ended(role)
+            self.handle_exit(role)
 
     def begin_deadline(self, role: Role) -> None:
         role.deadline = Deadline(STALL_SECONDS_MAX, lambda: [role.process])
@@ -272,10 +278,10 @@ class Supervisor:
         except OSError as cause:
             if not self.announced:
                 raise
-            report(f"{role.name} cannot be started: {cause}")
+            log.error("a role cannot start", extra={"role": role.name, "error": str(cause)})
             role.restart_at = time.monotonic() + BACKOFF_SECONDS_MAX
 
-    def turn(self) -> None:
+    def poll_once(self) -> None:
         """Wait for the next event and handle it."""
         poll = select.poll()
         watched: dict[int, Role] = {}
@@ -286,17 +292,19 @@ class Supervisor:
                     poll.register(descriptor, select.POLLIN)
         if self.wake:
             poll.register(self.wake[0], select.POLLIN)
-        for descriptor, _ in poll.poll(self.milliseconds_to_next()):
+        events = poll.poll(self.poll_timeout_ms())
+        log_format.set_level(log_level.read(self.config))
+        for descriptor, _ in events:
             if self.wake and descriptor == self.wake[0]:
                 os.read(descriptor, 512)
                 continue
             role = watched[descriptor]
             if descriptor == role.notify:
-                self.hear(role)
+                self.read_report(role)
             elif descriptor == role.pidfd:
-                self.ended(role)
+                self.handle_exit(role)
         if not self.stopping:
-            self.release()
+            self.release_held_roles()
             self.follow_host()
         now = time.monotonic()
         for role in self.roles.values():
@@ -314,12 +322,14 @@ class Supervisor:
         waiting for masters, which can come back at any time."""
         if role.ready or role.deadline is None or not role.deadline.expired():
             return
-        log = self.config.paths.log(role.name)
-        message = f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_words(log)}"
+        log_file = self.config.paths.log(role.name)
+        message = (
+            f"{role.name} is not ready after {time.monotonic() - role.started_at:.0f} s: {last_log_line(log_file)}"
+        )
         if role.name == "server" and not self.announced:
-            self.failed(role, Refusal(message, f"see {log}"))
-        report(message)
-        failures.forget_refusal(self.config, role.name)  # it has come further than that
+            self.record_failure(role, Refusal(message, f"see {log_file}"))
+        log.warning("a role's start has stalled", extra={"role": role.name, "error": message})
+        failures.forget_refusal(self.config, role.name)  # The earlier failure no longer applies.
         self.begin_deadline(role)
 
     def renew(self) -> None:
@@ -333,7 +343,7 @@ class Supervisor:
             code, self.renewal = self.renewal.wait(), None
             self.renewal_at = now + (RENEWAL_RETRY_SECONDS if code else RENEWAL_SECONDS)
             if code:
-                self.renewal_failed(f"the check of the certificates failed with status {code}, and will be repeated")
+                self.record_renewal_failure(f"exit status {code}")
         if now < self.renewal_at:
             return
         self.renewal_at = now + RENEWAL_SECONDS_MAX
@@ -341,11 +351,11 @@ class Supervisor:
         try:
             self.renewal = subprocess.Popen(arguments, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL)
         except OSError as cause:
-            self.renewal_failed(f"cannot check the certificates: {cause}")
+            self.record_renewal_failure(str(cause))
 
-    def renewal_failed(self, message: str) -> None:
-        """The agent shows the count in its metrics."""
-        report(message)
+    def record_renewal_failure(self, error: str) -> None:
+        """Log and count a failure. The agent exports the count as a metric."""
+        log.warning("the check of the certificates failed, and will be repeated", extra={"error": error})
         self.renewal_failures += 1
         with suppress(OSError):  # the disk may be full
             write_private(self.config.paths.renewal_failures, b"%d" % self.renewal_failures)
@@ -360,41 +370,42 @@ class Supervisor:
             self.save_state()
             self.on_ready()
 
-    def milliseconds_to_next(self) -> float:
+    def poll_timeout_ms(self) -> float:
         times = [role.restart_at for role in self.roles.values() if role.restart_at]
         times.append(self.renewal_at)
         if self.renewal is not None or not all(role.ready for role in self.roles.values()):
             times.append(time.monotonic() + 1.0)
-        return max(0.0, min([host_watch.LOOK_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
+        return max(0.0, min([host_watch.POLL_SECONDS, *(at - time.monotonic() for at in times)])) * 1000
 
-    def hear(self, role: Role) -> None:
+    def read_report(self, role: Role) -> None:
         """Read the report of a starting role."""
         if role.notify is None:
             return
         try:
-            said = os.read(role.notify, 65536)
+            received = os.read(role.notify, 65536)
         except BlockingIOError:
             return
-        role.said += said
-        if said and b"\n" not in role.said:
+        role.received += received
+        if received and b"\n" not in role.received:
             return
         os.close(role.notify)
         role.notify = None
         try:
-            message = json.loads(role.said or b"{}")
+            message = json.loads(role.received or b"{}")
         except ValueError:
             message = {}
         if message.get("refused"):
             role.refused = True
-            self.failed(role, Refusal(message["refused"], message.get("hint", "")))
-            report(f"{role.name} cannot start: {message['refused']}")
+            self.record_failure(role, Refusal(message["refused"], message.get("hint", "")))
+            log.error("a role cannot start", extra={"role": role.name, "error": message["refused"]})
             return
         role.ready = bool(message.get("ready"))
+        role.version = message.get("version", "")
         if role.ready:
             failures.forget_refusal(self.config, role.name)
         self.save_state()
 
-    def failed(self, role: Role, refusal: Refusal) -> None:
+    def record_failure(self, role: Role, refusal: Refusal) -> None:
         """Save why a role cannot start, for `knarr status`. Raises it if the user still waits for the first start."""
         if not self.announced:
             failures.forget_refusal(self.config)
@@ -402,26 +413,28 @@ class Supervisor:
         if not self.announced:
             raise refusal
 
-    def ended(self, role: Role) -> None:
+    def handle_exit(self, role: Role) -> None:
         """A role has ended by itself: restart it, with a delay that grows if this happens often."""
-        self.hear(role)
+        self.read_report(role)
         has_crashed = not role.ready and not role.refused
-        self.forget(role)
+        self.reap(role)
         if self.stopping:
             return
-        log = self.config.paths.log(role.name)
+        log_file = self.config.paths.log(role.name)
         if not self.announced and role.restarts + 1 >= START_TRIES_MAX:
-            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_words(log)}"
-            self.failed(role, Refusal(message, f"see {log}"))
+            message = f"{role.name} ended {START_TRIES_MAX} times before it was ready: {last_log_line(log_file)}"
+            self.record_failure(role, Refusal(message, f"see {log_file}"))
         elif self.announced and has_crashed:
-            self.failed(role, Refusal(f"it ended before it was ready: {last_words(log)}", f"see {log}"))
+            self.record_failure(
+                role, Refusal(f"it ended before it was ready: {last_log_line(log_file)}", f"see {log_file}")
+            )
         ran = time.monotonic() - role.started_at
         role.backoff = BACKOFF_SECONDS_MIN if ran >= STEADY_SECONDS else min(role.backoff * 2, BACKOFF_SECONDS_MAX)
         role.restart_at = time.monotonic() + (0.0 if ran >= STEADY_SECONDS else role.backoff)
         role.restarts += 1
-        report(f"{role.name} ended, restarting it (see {log})")
+        log.warning("a role ended, restarting it", extra={"role": role.name, "log": log_file})
 
-    def forget(self, role: Role) -> None:
+    def reap(self, role: Role) -> None:
         for descriptor in (role.pidfd, role.notify):
             if descriptor is not None:
                 os.close(descriptor)
@@ -445,11 +458,11 @@ class Supervisor:
             self.lock = None
 
     def stop_roles(self) -> None:
-        """The server last, because the others still send it requests when they stop."""
+        """Stop the server last, because the others still send it requests while they stop."""
         for name, role in reversed(self.roles.items()):
             if role.process is not None:
                 role.process.end(STOP_SECONDS_MAX[name])
-                self.forget(role)
+                self.reap(role)
 
     def stop_renewal(self) -> None:
         if self.renewal is not None:
@@ -461,25 +474,28 @@ class Supervisor:
         """If the machine shuts down, let the agent stop its pods while the server still runs."""
         agent = self.roles["agent"].process
         try:
-            if agent is None or not systemd.shutting_down():
+            if agent is None or not systemd.is_shutting_down():
                 return
         except Refusal as refusal:
-            report(f"leaving the pods running: {refusal.message}")
+            log.warning("leaving the pods running", extra={"error": refusal.message})
             return
-        report("the machine is shutting down, stopping the pods")
+        log.info("the machine is shutting down, stopping the pods")
         agent.signal(SHUTDOWN_SIGNAL)
         if not agent.wait(SHUTDOWN_SECONDS_MAX):
-            report(f"pods still run after {SHUTDOWN_SECONDS_MAX:.0f} s: {last_words(self.config.paths.log('agent'))}")
+            log.warning(
+                "pods still run at the deadline", extra={"agent": last_log_line(self.config.paths.log("agent"))}
+            )
 
     def save_state(self) -> None:
         me = Process.of(os.getpid())
         state = {
             "supervisor": me.to_json() if me else None,
+            "version": str(BUILD),
             "announced": self.announced,
             "config": fingerprint(self.config),
             "server": self.config.server_url,
             "roles": {
-                name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts}
+                name: role.process.to_json() | {"ready": role.ready, "restarts": role.restarts, "version": role.version}
                 for name, role in self.roles.items()
                 if role.process is not None
             },
@@ -490,13 +506,7 @@ class Supervisor:
             if not self.announced:
                 raise
             # the processes continue; those that are not in the file are found by their command line
-            report(f"{self.config.paths.state} cannot be written: {cause.strerror}")
-
-
-def command() -> list[str]:
-    """The command of this installation: the script in the same environment, so that process lists show `knarr ROLE`."""
-    script = os.path.join(os.path.dirname(sys.executable), "knarr")
-    return [sys.executable, script] if os.path.exists(script) else [sys.executable, "-m", "knarr"]
+            log.warning("state.json cannot be written", extra={"error": str(cause)})
 
 
 def fingerprint(config: Config) -> str:
@@ -504,92 +514,5 @@ def fingerprint(config: Config) -> str:
     return repr(config)
 
 
-def read_state(config: Config) -> dict[str, Any]:
-    """The state file of the running or last supervisor; empty if that stopped properly."""
-    try:
-        state = json.loads(config.paths.state.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):
-        return {}
-    roles = state.get("roles") if isinstance(state, dict) else None
-    fits = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())
-    return state if fits else {}
-
-
-def supervisor_of(config: Config) -> Process | None:
-    """The running supervisor of this data directory, or None."""
-    return Process.from_json(read_state(config).get("supervisor"))
-
-
-def containerd_dir(config: Config) -> Path:
-    return config.paths.agent / "containerd"
-
-
-def containerd_of(config: Config) -> Process | None:
-    """The node's own containerd. It survives its agent, so it may have any parent."""
-    return next(iter(running(b"--config", os.fsencode(containerd_dir(config) / "config.toml"))), None)
-
-
-def containerd_and_shims(config: Config) -> list[Process]:
-    """The processes of the node's own containerd. Shims cannot be restarted without their containers."""
-    directory = socket_dir(containerd_dir(config), "containerd.sock.ttrpc", Path("/run"))
-    return [*filter(None, [containerd_of(config)]), *running(b"-address", os.fsencode(directory / "containerd.sock"))]
-
-
-def role_of(config: Config, role: str) -> Process | None:
-    """The running process of a role, or None."""
-    return Process.from_json(read_state(config).get("roles", {}).get(role))
-
-
-def called(role: str, directory: str) -> list[Process]:
-    """The processes `knarr ROLE ... --data-dir DIRECTORY`, except this one, whether they are in the state file or
-    not."""
-    found = []
-    for entry in filter(str.isdigit, os.listdir("/proc")):
-        try:
-            words = Path(f"/proc/{entry}/cmdline").read_bytes().split(b"\0")
-        except OSError:
-            continue
-        process = Process.of(int(entry))
-        # python knarr ROLE, python -m knarr ROLE
-        ours = (
-            os.path.basename(words[0]).startswith(b"python")
-            and os.fsencode(role) in words[2:4]
-            and (b"--data-dir", os.fsencode(directory)) in pairwise(words)
-        )
-        if process is not None and ours and process.pid != os.getpid():
-            found.append(process)
-    return found
-
-
-def end_strays(config: Config) -> None:
-    """Stop roles that a supervisor of this data directory started but did not record: it was killed before it could, or
-    the file was lost. The caller must hold the directory's lock."""
-    for name in reversed(ROLES):
-        known = role_of(config, name)
-        for process in called(name, config.data_dir):
-            if process != known and process.has_environment(notify.VARIABLE):
-                process.end(STOP_SECONDS_MAX[name])
-
-
-def locked(config: Config) -> int | None:
-    """The lock of the data directory as a descriptor, or None if another process holds it. The kernel releases it when
-    the process ends."""
-    paths = config.paths
-    paths.run.mkdir(mode=0o700, parents=True, exist_ok=True)
-    descriptor = os.open(paths.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        os.close(descriptor)
-        return None
-    return descriptor
-
-
-def report(text: str) -> None:
-    """Write to the supervisor's log. A full disk or a closed terminal must not stop the cluster."""
-    with suppress(OSError):
-        print(f"knarr: {text}", file=sys.stderr)
-
-
-def private(path: str, flags: int) -> int:
+def open_private(path: str, flags: int) -> int:
     return os.open(path, flags, 0o600)

@@ -8,7 +8,6 @@ from pathlib import Path
 from knarr.kits.system.paths import write_atomic
 
 LOG_BYTES_MAX = 16 << 20
-LINE_BYTES_MAX = 4096
 
 
 def trim(path: Path) -> None:
@@ -22,15 +21,6 @@ def trim(path: Path) -> None:
             os.truncate(path, 0)
     except OSError:  # the file does not exist, or the disk is full; try again later
         return
-
-
-def last_line(path: Path) -> str:
-    """The last line of a log, for the user who waits for its writer."""
-    try:
-        text = _tail(path, LINE_BYTES_MAX).decode(errors="replace")
-    except OSError:
-        text = ""
-    return text.strip().rpartition("\n")[2].strip() or "its log is empty"
 
 
 def _tail(path: Path, size: int) -> bytes:

@@ -5,6 +5,7 @@ The unit is an entry: about one element of nftables. A Service beyond its limit 
 
 from __future__ import annotations
 
+import sys
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -12,6 +13,10 @@ from knarr.network.services import Backends, Endpoint, Key, Service, Slice
 
 ENTRIES_MAX = 30_000
 NAMESPACE_ENTRIES_MAX = 200_000
+NAMESPACE_ENTRIES_MIN = 2_000
+"""A namespace gets this many even on a full node."""
+ENTRY_BYTES = 3_000
+"""The memory of an entry while the whole table loads."""
 NAMESPACE_HEALTH_PORTS_MAX = 500
 CHAIN_ENTRIES = 80
 """For the chains of session affinity or of source ranges, which a Service may not share with any other."""
@@ -21,14 +26,19 @@ ENDPOINTS_MIN = 10
 """External addresses are left out before a Service gets fewer endpoints than this."""
 
 
-class Fitted(NamedTuple):
-    """entries: what it costs now. needed: what all of it would cost. omitted: the kinds of parts that were cut."""
+def node_entries_max(memory_bytes: int) -> int:
+    """The entries of all namespaces may take half the memory. One namespace alone never fills a node."""
+    return max(memory_bytes // 2 // ENTRY_BYTES, NAMESPACE_ENTRIES_MAX * 3 // 2)
+
+
+class LimitedService(NamedTuple):
+    """The part of a Service that fits into its limit."""
 
     service: Service
     backends: Backends
     entries: int
-    needed: int
-    omitted: tuple[str, ...] = ()
+    needed: int  # the entries of the whole Service
+    omitted: tuple[str, ...] = ()  # the kinds of parts that were cut
 
 
 class _Costs:
@@ -47,7 +57,7 @@ class _Costs:
         self.base = self.fixed + len(service.ports) + sum(self._keys.values()) + further * len(ports)
 
     def of_endpoint(self, part: Slice) -> tuple[int, int]:
-        """For one on another node, and for one on this node."""
+        """The entries of a remote endpoint, and those of a local one."""
         targets = self.copies * sum(self._keys.get(port, 0) for port in part.numbers) if part.family == 4 else 0
         remote = 1 + len(part.ports) // DNS_PORTS_PER_ENTRY + targets
         return remote, remote + (targets if self._service.external_local or self._service.balanced else 0)
@@ -60,11 +70,11 @@ class _Costs:
         return entries
 
 
-def fit(service: Service, backends: Backends, entries_max: int) -> Fitted:
+def fit(service: Service, backends: Backends, entries_max: int) -> LimitedService:
     """Leave out external addresses, ports and endpoints until the Service has at most so many entries."""
     costs = _Costs(service)
     if (needed := costs.total(backends)) <= entries_max:
-        return Fitted(service, backends, needed, needed)
+        return LimitedService(service, backends, needed, needed)
     room, count = max(entries_max - costs.fixed - ENDPOINTS_MIN, 0), _endpoint_count(backends)
     inner_keys = 1 + any(port.node_port for port in service.ports)
     copies = costs.copies * (2 if service.external_local or service.balanced else 1)
@@ -87,7 +97,7 @@ def fit(service: Service, backends: Backends, entries_max: int) -> Fitted:
         ("endpoints", _endpoint_count(kept) < count),
     )
     omitted = tuple(name for name, is_cut in parts if is_cut) or ("endpoints' ports",)
-    return Fitted(cut, kept, costs.total(kept), needed, omitted)
+    return LimitedService(cut, kept, costs.total(kept), needed, omitted)
 
 
 def _endpoint_count(backends: Backends) -> int:
@@ -111,23 +121,31 @@ def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: in
 
 
 class Shares:
-    """Divides each namespace's share among its Services. One that has a part keeps it, and the others wait in line."""
+    """Divides each namespace's share among its Services. One that has a part keeps it, and the others wait in line.
 
-    def __init__(self, size: int) -> None:
-        self._size = size
+    Once all namespaces together hold `total`, each can still grow to `minimum`.
+    """
+
+    def __init__(self, size: int, total: int = sys.maxsize, minimum: int = 0) -> None:
+        self._size, self._free, self._minimum = size, total, minimum
         self._held: dict[Key, int] = {}
         self._used: dict[str, int] = {}
         self._waiting: dict[str, dict[Key, int]] = {}
-        """With what was available to each when it last asked."""
+        """For each waiting Service, the amount that was available when it last asked."""
 
     def available(self, key: Key) -> int:
-        held = self._held.get(key, 0)
-        return max(self._size - self._used.get(key[0], 0), 0) + held
+        used = self._used.get(key[0], 0)
+        return min(self._size - used, max(self._free, self._minimum - used, 0)) + self._held.get(key, 0)
+
+    def is_limited_by_total(self, namespace: str) -> bool:
+        return self._free < self._size - self._used.get(namespace, 0)
 
     def hold(self, key: Key, amount: int, wants_more: bool = False) -> list[Key]:
-        """Returns the Service that should ask again now, if there is one."""
+        """Returns the waiting Services that should ask again now."""
         namespace, available = key[0], self.available(key)
         amount = min(amount, available)
+        freed = self._held.get(key, 0) - amount
+        self._free += freed
         if used := self._used.pop(namespace, 0) - self._held.pop(key, 0) + amount:
             self._used[namespace] = used
         if amount:
@@ -137,8 +155,8 @@ class Shares:
             waiting[key] = available
         else:
             waiting.pop(key, None)
-        if not waiting:
-            return []
-        self._waiting[namespace] = waiting
-        first = next(iter(waiting))
-        return [first] if self.available(first) > waiting[first] else []
+        if waiting:
+            self._waiting[namespace] = waiting
+        queues = self._waiting.values() if freed > 0 else [waiting]
+        heads = (next(iter(queue.items())) for queue in queues if queue)
+        return [first for first, offered in heads if self.available(first) > offered]

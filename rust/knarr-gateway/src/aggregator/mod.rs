@@ -28,9 +28,9 @@ use knarr_value::stored;
 use rustls::sign::CertifiedKey;
 
 use self::backend::Backend;
+use crate::conn::tls::{self, TlsError};
 use crate::request_info::RequestInfo;
-use crate::tls::{self, TlsError};
-use crate::upload::Upload;
+use crate::wire::upload::Upload;
 
 /// The prefix of the keys of APIServices.
 pub(crate) const PREFIX: &[u8] = b"apiregistration.k8s.io/apiservices/";
@@ -60,7 +60,7 @@ impl Aggregator {
     pub(crate) fn start(store: &dyn Store) -> Result<Arc<Self>, StoreError> {
         let aggregator = Arc::new(Self::default());
         store.subscribe(aggregator.clone());
-        // Under the store's lock, so that no older state overwrites a change.
+        // The visit holds the store's lock, so an older state cannot overwrite a change.
         store.visit(KeySpace::Cluster, PREFIX, PREFIX_END, None, &mut |key, record| {
             aggregator.update(key, Some(record));
             true

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio_tungstenite::tungstenite::Message;
 
-use crate::upgrade::{self, Socket};
+use crate::wire::upgrade::{self, Socket};
 
 /// Bytes read from the kubelet at once.
 const READ_BYTES: usize = 64 << 10;
@@ -23,7 +23,7 @@ pub trait Channels {
     /// Forwards the client's data to the kubelet's streams.
     fn feed(&self, session: &mut Session, input: Input);
     /// The message to the client for a stream's bytes; None if they are kept.
-    fn say(&self, stream: StreamId, data: &[u8]) -> Option<Output>;
+    fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output>;
     /// The final message to the client.
     fn last(&self) -> Option<Output> {
         None
@@ -112,7 +112,7 @@ pub async fn carry(
             for event in events {
                 match event {
                     Event::Data { stream, data } => {
-                        let Some(output) = channels.say(stream, &data) else { continue };
+                        let Some(output) = channels.encode_output(stream, &data) else { continue };
                         if to_client.send(message(output)).await.is_err() {
                             break 'read;
                         }

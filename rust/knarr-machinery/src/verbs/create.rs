@@ -18,7 +18,7 @@ use crate::write::allocate;
 use crate::write::body;
 use crate::write::commit::{Committed, Reads, TRIES, invalid};
 use crate::write::meta;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// Number of names that are tried for one generateName before the client must retry (apiserver's
 /// maxNameGenerationCreateAttempts).
@@ -160,7 +160,7 @@ struct Draft {
     asked: Asked,
 }
 
-/// From a decoded object to one that can be stored.
+/// Turns a decoded object into one that can be stored.
 async fn complete(
     machinery: &Machinery,
     request: &Request,

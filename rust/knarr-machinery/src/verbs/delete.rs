@@ -28,7 +28,7 @@ use crate::write::allocate;
 use crate::write::body;
 use crate::write::commit::{Committed, Extra, Reads, TRIES, join_all};
 use crate::write::meta;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// 9999-12-31T23:59:59Z, the latest possible deletionTimestamp, because a grace period may be any number.
 const CALENDAR_END: WallTime = WallTime(253_402_300_799_000_000);
@@ -46,7 +46,7 @@ struct DeleteOptions {
 }
 
 impl DeleteOptions {
-    /// Puts what the body has said into the options of the request, for webhooks.
+    /// Copies these options into those of the request, where webhooks see them.
     fn show(&self, shown: &mut Options) {
         shown.dry_run = if self.dry_run { vec!["All".into()] } else { Vec::new() };
         shown.grace_period_seconds = self.grace_period_seconds;

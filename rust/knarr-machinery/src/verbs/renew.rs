@@ -22,12 +22,12 @@ use crate::cache::renewals::{Known, filled};
 use crate::encode::answer;
 use crate::machinery::Machinery;
 use crate::request::{Encoding, Request, Response};
-use crate::reserve::RESERVED_WRITE_BYTES_MAX;
+use crate::reserve::UNMETERED_BYTES_MAX;
 use crate::status::Status;
 use crate::write::admit::admission;
 use crate::write::body;
 use crate::write::commit::Reads;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// The positions at which the texts of fields with this name begin.
 fn places(text: &[u8], field: &str) -> Vec<usize> {
@@ -42,7 +42,6 @@ fn only_place(text: &[u8], field: &str) -> Option<usize> {
     places(text, field).first().copied().filter(|_| once)
 }
 
-/// The time, if its format is the one in which it would be stored.
 fn canonical(time: &str) -> bool {
     Timestamp::parse(time).is_ok_and(|read| read.rfc3339_micros() == time)
 }
@@ -67,7 +66,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     let owned = known.owned_at..known.owned_at + now.len();
     let same = (expected.0, revision) == (known.revision.load(Ordering::Relaxed), expected.0);
     // The normal path slows down writers whose large versions outrun compaction.
-    if !same || !canonical(time) || record.value.len() > RESERVED_WRITE_BYTES_MAX {
+    if !same || !canonical(time) || record.value.len() > UNMETERED_BYTES_MAX {
         return Ok(None);
     }
     // An update that changes nothing writes nothing, and owners are sorted by their times.
@@ -139,7 +138,7 @@ fn known(machinery: &Machinery, request: &Request, written: &Written) -> Option<
     let at = [only_place(text, "resourceVersion")?, only_place(text, field)?];
     let time = value.str_at(&entry.compiled.renewed.iter().map(Str::as_str).collect::<Vec<_>>());
     let [renewed_at] = places(&written.stored, field)[..] else { return None };
-    // In the entry of the last owner, because the name does not occur after it.
+    // The last "time" belongs to the last entry of managedFields.
     let owned_at = places(&written.stored, "time").last().copied()?;
     if !canonical(time) || !written.stored[renewed_at..].starts_with(time.as_bytes()) {
         return None;

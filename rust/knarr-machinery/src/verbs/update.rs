@@ -22,7 +22,7 @@ use crate::write::body::{self, WriteOptions};
 use crate::write::commit::{self, Committed, Reads, TRIES, invalid};
 use crate::write::meta;
 use crate::write::patch::Patch;
-use crate::written::{Did, Written};
+use crate::write::result::{Did, Written};
 
 /// The new state of an object, as a function of the stored one.
 pub(crate) type Change = Box<dyn Fn(&Value) -> Result<Value, Status> + Send + Sync>;
@@ -84,7 +84,7 @@ async fn retry(
         warnings.truncate(said);
         let Some(record) = current else {
             match create_instead(machinery, request, source, options, warnings).await {
-                // Somebody was faster, so it is an update after all.
+                // Another request has created the object meanwhile, so update it.
                 Err(status) if status.reason == "AlreadyExists" && !options.dry_run => {
                     current = machinery.get_record(&key)?;
                     continue;

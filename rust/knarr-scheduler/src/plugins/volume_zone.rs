@@ -5,12 +5,11 @@
 use knarr_value::{Str, Value};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::Demands;
-use crate::topology::label;
+use crate::pod::{Demands, label};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
-/// The labels, and what they are called today.
+/// The zone and region labels, each with its current name.
 const LABELS: [(&str, &str); 4] = [
     ("failure-domain.beta.kubernetes.io/zone", ZONE),
     ("failure-domain.beta.kubernetes.io/region", REGION),

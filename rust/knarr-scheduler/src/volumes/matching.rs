@@ -8,7 +8,7 @@ use knarr_value::Str;
 use super::objects::{Claim, Class, Volume};
 use super::{Host, Volumes};
 use crate::attachments::ClaimName;
-use crate::plugins::Reason;
+use crate::reason::Reason;
 
 impl Volumes {
     /// For each claim the name of a volume of its own, or None if one is to be created. Errors: why the node does not fit.
@@ -36,7 +36,7 @@ impl Volumes {
         self.classes.get(&claim.class).is_some_and(Class::provisions).then_some(node)
     }
 
-    /// taken: by the pod's other claims.
+    /// Finds an existing volume for a claim. `taken` are those that the pod's other claims have chosen.
     fn existing(
         &self,
         key: &ClaimName,

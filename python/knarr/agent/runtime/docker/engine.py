@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 SOCKET = "unix:///var/run/docker.sock"
 API = (1, 41)
-"""What this module speaks. Docker 20.10 was the first to know it, and newer ones still do."""
+"""The API version of this client. Docker supports it since 20.10."""
 CALL_SECONDS = 120.0
 LINE_BYTES_MAX = 1 << 20
 STDOUT, STDERR = 1, 2
@@ -59,8 +59,8 @@ class Engine:
         timeout_seconds: float | None = None,
         stall_seconds: float | None = None,
     ) -> AsyncIterator[bytes]:
-        """The response's body in pieces. body: a value for JSON, or an iterator of bytes. stall_seconds: how long the
-        Engine may send nothing."""
+        """Yield the response's body in chunks. `body` is a JSON value or an iterator of bytes. The call fails if the
+        Engine sends nothing for `stall_seconds`."""
         import aiohttp
 
         if self._session is None:
@@ -70,7 +70,7 @@ class Engine:
         given: dict[str, Any] = {"data": body} if isinstance(body, AsyncIterator) else {"json": body}
         if body is None:
             given = {}
-        url = f"http://docker{await self._prefix(path)}{path}{_query(query)}"
+        url = f"http://docker{await self._version_prefix(path)}{path}{_query(query)}"
         limit = aiohttp.ClientTimeout(total=timeout_seconds, sock_read=stall_seconds)
         try:
             from yarl import URL
@@ -78,7 +78,7 @@ class Engine:
             made = URL(url, encoded=True)
             async with self._session.request(method, made, headers=headers, timeout=limit, **given) as answer:
                 if answer.status >= 400:
-                    raise refused(answer.status, await answer.read())
+                    raise error_from_response(answer.status, await answer.read())
                 async for piece in answer.content.iter_any():
                     yield piece
         except TimeoutError:
@@ -132,7 +132,7 @@ class Engine:
         """A call whose connection carries the streams of a process afterwards."""
         data = b"" if body is None else json.dumps(body).encode()
         head = (
-            f"POST {await self._prefix(path)}{path}{_query(query)} HTTP/1.1\r\nHost: docker\r\n"
+            f"POST {await self._version_prefix(path)}{path}{_query(query)} HTTP/1.1\r\nHost: docker\r\n"
             "Connection: Upgrade\r\nUpgrade: tcp\r\nContent-Type: application/json\r\n"
             f"Content-Length: {len(data)}\r\n\r\n"
         )
@@ -147,7 +147,7 @@ class Engine:
             code = int(answer.split()[1])
             if code >= 400:
                 size = re.search(r"(?i)\r\ncontent-length: *(\d+)", answer)
-                raise refused(code, await reader.readexactly(int(size[1]) if size else 0))
+                raise error_from_response(code, await reader.readexactly(int(size[1]) if size else 0))
         except TimeoutError:
             writer.close()
             raise RuntimeCallError(f"Docker did not answer POST {path} in time", timed_out=True) from None
@@ -159,21 +159,21 @@ class Engine:
             raise
         return Connection(reader, writer)
 
-    async def _prefix(self, path: str) -> str:
-        """The version to ask for. An Engine that is too old is refused by its name, not by the first unknown field."""
+    async def _version_prefix(self, path: str) -> str:
+        """Return the version prefix for a path. An Engine that is too old gets a clear error here."""
         if path == "/version":
             return ""
         if not self._version:
             told = await self.call("GET", "/version")
-            if _numbers(told["ApiVersion"]) < API:
+            if _parse_version(told["ApiVersion"]) < API:
                 raise RuntimeCallError(f"Docker {told['Version']} is too old: 20.10 or later is needed")
-            least = _numbers(told.get("MinAPIVersion") or "1.12")
+            least = _parse_version(told.get("MinAPIVersion") or "1.12")
             self._version = "/v{}.{}".format(*max(API, least))
         return self._version
 
 
 class Connection:
-    """The streams of a process: what is written is its input."""
+    """The streams of a process. Writes go to its stdin."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -189,7 +189,7 @@ class Connection:
             self._writer.write_eof()
 
     async def output(self, terminal: bool) -> AsyncIterator[tuple[int, bytes]]:
-        """(STDOUT or STDERR, bytes) until the process has ended. With a terminal there is only one stream."""
+        """Yield STDOUT or STDERR with each chunk, until the process exits. A terminal has only one stream."""
         while True:
             if terminal:
                 if not (data := await self._reader.read(LINE_BYTES_MAX)):
@@ -206,7 +206,7 @@ class Connection:
         self._writer.close()
 
 
-def refused(code: int, body: bytes) -> RuntimeCallError:
+def error_from_response(code: int, body: bytes) -> RuntimeCallError:
     """The exception for a response that is an error."""
     try:
         message = str(json.loads(body)["message"])
@@ -225,5 +225,5 @@ def _query(query: Mapping[str, Any] | None) -> str:
     return f"?{urlencode(texts)}" if texts else ""
 
 
-def _numbers(version: str) -> tuple[int, ...]:
+def _parse_version(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split("."))

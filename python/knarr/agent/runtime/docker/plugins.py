@@ -20,12 +20,13 @@ from ..disk import read_state
 
 LINK = "eth0"
 PLUGIN_SECONDS = 240.0
-"""As long as a CRI runtime gets to start a sandbox."""
+"""A CRI runtime gets the same time to start a sandbox."""
 
 
 class Plugins:
-    """bin_dir: the plugins' folder. conf_dir: the folder of the network's configuration. results: where the result of
-    each sandbox is kept, until it is removed from the network."""
+    """bin_dir: the directory of the plugins.
+    conf_dir: the directory of the network's configuration.
+    results: the directory that keeps each sandbox's result while it is connected."""
 
     def __init__(self, bin_dir: str, conf_dir: Path, results: Path) -> None:
         self._bin_dir, self._conf_dir, self._results = bin_dir, conf_dir, results
@@ -38,10 +39,10 @@ class Plugins:
         """Connect a sandbox. namespace: the path of its network namespace. Raises RuntimeCallError."""
         record = {
             "network": self._network(),
-            "ports": [mapping(port) for port in spec.ports],
+            "ports": [port_mapping(port) for port in spec.ports],
             "arguments": f"IgnoreUnknown=1;K8S_POD_NAMESPACE={spec.namespace};K8S_POD_NAME={spec.name}",
         }
-        # Written first: whatever happens from now on, the plugins can be told to clean up.
+        # Write the record first, so that the plugins can clean up after any failure.
         self._write(sandbox_id, record)
         await self._run("ADD", sandbox_id, {**record, "network": {"plugins": [{"type": "loopback"}]}}, "lo", namespace)
         record["result"] = await self._run("ADD", sandbox_id, record, LINK, namespace)
@@ -128,7 +129,7 @@ async def _execute(program: str, given: bytes, environment: Mapping[str, str]) -
     raise RuntimeCallError(f"CNI plugin {Path(program).name} failed: {said}")
 
 
-def mapping(port: PortMapping) -> dict[str, Any]:
+def port_mapping(port: PortMapping) -> dict[str, Any]:
     """A port of the host, for the plugin portmap."""
     return {
         "hostPort": port.host_port,

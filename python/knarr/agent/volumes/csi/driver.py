@@ -10,24 +10,9 @@ from typing import Any
 from knarr.kits.shares import FairSlots
 
 from ...pools import slots
-from ..base import VolumeError
 
 CALL_SECONDS = 120.0
 CALLS_SHARE = 32
-_UNCERTAIN = ("Cancelled", "DeadlineExceeded", "Unavailable", "ResourceExhausted", "Aborted")
-
-
-class DriverError(VolumeError):
-    """A failed call. code: its gRPC status, such as NotFound."""
-
-    def __init__(self, code: str, details: str) -> None:
-        super().__init__(f"rpc error: code = {code} desc = {details}")
-        self.code = code
-
-    @property
-    def is_final(self) -> bool:
-        """If not, the driver may have done the work, or may still be doing it."""
-        return self.code not in _UNCERTAIN
 
 
 async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: float = CALL_SECONDS) -> dict[str, Any]:
@@ -39,12 +24,10 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
 
 @dataclass(frozen=True)
 class Driver:
-    """node_id: its own name for this node. volumes_max: how many volumes it can attach here, 0 for any number."""
-
     name: str
     socket: Path
-    node_id: str
-    volumes_max: int = 0
+    node_id: str  # the driver's name for this node
+    volumes_max: int = 0  # how many volumes it can attach here; 0 for no limit
     topology: Mapping[str, str] = field(default_factory=dict)
     _calls: FairSlots = field(default_factory=lambda: slots(CALLS_SHARE), compare=False, repr=False)
 

@@ -25,10 +25,10 @@ from knarr.kits.tasks import Latch, TaskSet, report_healthy
 from knarr.kits.text.csi_names import attachment_name, unique_name
 
 from ...host import mounts
-from ..base import VolumeError
 from ..disk_queue import in_disk_thread
+from ..errors import DriverError, VolumeError
 from . import records
-from .driver import Driver, DriverError
+from .driver import Driver
 from .node_info import NODE_IDS, announce
 from .records import Record
 from .registry import Registry
@@ -41,14 +41,14 @@ Request = Mapping[str, Any]
 
 
 class CsiManager:
-    """root: the directory that drivers see as kubelet's. Its `pods` is pods_dir, or a bind mount of that."""
+    """Drivers see `root` as kubelet's directory. Its `pods` is `pods_dir`, or a bind mount of that."""
 
     def __init__(self, client: Client, node_name: str, root: Path, pods_dir: Path) -> None:
         self.client, self.node_name, self.root = client, node_name, root
         self._pods_dir = pods_dir
         self._records = {record.key: record for record in records.read_all(pods_dir)}
         self._awaited: dict[str, set[str]] = {}  # by pod uid: the volumes that it has asked to be attached
-        self._staged: set[Path] = set()  # for certain
+        self._staged: set[Path] = set()  # Their staging is known to have succeeded.
         self._locks: WeakValueDictionary[tuple[str, str], asyncio.Lock] = WeakValueDictionary()
         self._operations = TaskSet("csi")
         self._running: dict[asyncio.Task[Any], str] = {}  # the pod uid of each operation
@@ -63,8 +63,7 @@ class CsiManager:
 
     # The Node and its drivers
 
-    def seen(self, node: Mapping[str, Any]) -> None:
-        """Take a revision of the Node."""
+    def on_update(self, node: Mapping[str, Any]) -> None:
         if int(node["metadata"].get("resourceVersion", 0)) >= int(self._node["metadata"].get("resourceVersion", 0)):
             self._node = node
             self._usage_changed.set()
@@ -103,7 +102,7 @@ class CsiManager:
     async def _report(self) -> None:
         async with self._reporting:
             body = {"status": {"volumesInUse": self._in_use() or None}}
-            self.seen(await self.client.patch(NODES, self.node_name, body, subresource="status"))
+            self.on_update(await self.client.patch(NODES, self.node_name, body, subresource="status"))
 
     def _wake(self) -> None:
         self._news.set()
@@ -140,11 +139,11 @@ class CsiManager:
         return dict(status.get("attachmentMetadata") or {})
 
     async def publish(self, record: Record, driver: Driver, stage: Request | None, publish: Request) -> None:
-        """stage, publish: the requests. Raises VolumeError, OSError."""
+        """Stage and publish a volume with the given requests. Raises VolumeError, OSError."""
         await self.exclusively(record, partial(self._publish, record, driver, stage, publish))
 
     def has_volumes(self, pod_uid: str) -> bool:
-        return pod_uid in self._awaited or pod_uid in self._running.values() or bool(self._of(pod_uid))
+        return pod_uid in self._awaited or pod_uid in self._running.values() or bool(self._records_of(pod_uid))
 
     async def release(self, pod_uid: str) -> None:
         """Undo everything for a pod whose containers have ended. Raises VolumeError, OSError."""
@@ -154,7 +153,7 @@ class CsiManager:
         self._usage_changed.set()
         for directory in ("volume-subpaths", "volume-shared"):  # these bind mounts would keep the devices busy
             await in_disk_thread(partial(mounts.unmount_below, self._pods_dir / pod_uid / directory))
-        work = (self.exclusively(record, partial(self._unpublish, record.key)) for record in self._of(pod_uid))
+        work = (self.exclusively(record, partial(self._unpublish, record.key)) for record in self._records_of(pod_uid))
         for result in await asyncio.gather(*work, return_exceptions=True):
             if result is not None:
                 raise result
@@ -178,7 +177,7 @@ class CsiManager:
         if (error := await asyncio.shield(task)) is not None:
             raise error
 
-    def _of(self, pod_uid: str) -> list[Record]:
+    def _records_of(self, pod_uid: str) -> list[Record]:
         return [record for record in self._records.values() if record.pod_uid == pod_uid]
 
     async def _save(self, record: Record) -> Record:

@@ -18,8 +18,8 @@ from typing import Any, NamedTuple
 from knarr.client import ApiError
 from knarr.kits.tasks import Backoff, TaskSet
 
-from ..base import VolumeError
-from .driver import Driver, DriverError, call
+from ..errors import DriverError, VolumeError
+from .driver import Driver, call
 
 log = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ def sockets(directory: Path) -> set[Socket]:
 
 
 class Registry:
-    """announce(drivers): tells the API about them. It raises ApiError, or VolumeError if one cannot be accepted."""
+    """`announce` reports the drivers to the API. It raises ApiError, or VolumeError if it rejects one."""
 
     def __init__(
         self, directory: Path, announce: Callable[[Mapping[str, Driver]], Awaitable[None]], changed: Callable[[], None]
@@ -60,7 +60,7 @@ class Registry:
 
     @property
     def drivers(self) -> dict[str, Driver]:
-        """By name. If a driver has two sockets, as during its update, the later registration counts."""
+        """Return the drivers by name. If one has two sockets, as during its update, the later registration wins."""
         return {driver.name: driver for driver in self._registered.values()}
 
     async def run(self, announced: bool) -> None:
@@ -92,7 +92,7 @@ class Registry:
                 await self._announce(self.drivers)
                 self._is_stale = False
         except (ApiError, VolumeError) as error:
-            log.warning("could not update the node's list of CSI drivers: error=%s", error)
+            log.warning("could not update the node's list of CSI drivers", extra={"error": error})
 
     async def _keep_registering(self, socket: Socket) -> None:
         backoff = Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
@@ -101,7 +101,7 @@ class Registry:
                 await self._register(socket)
                 return
             except (ApiError, VolumeError) as error:
-                log.warning("could not register a plugin: socket=%s error=%s", socket.path, error)
+                log.warning("could not register a plugin", extra={"socket": socket.path, "error": error})
             await asyncio.sleep(backoff.next())
 
     async def _register(self, socket: Socket) -> None:
@@ -120,7 +120,7 @@ class Registry:
                 await call(socket.path, "NotifyRegistrationStatus", {"error": str(error)}, REGISTRAR_SECONDS)
             raise
         self._changed()
-        log.info("registered a CSI driver: name=%s socket=%s", driver.name, driver.socket)
+        log.info("registered a CSI driver", extra={"driver": driver.name, "socket": driver.socket})
         await call(socket.path, "NotifyRegistrationStatus", {"plugin_registered": True}, REGISTRAR_SECONDS)
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import logging
 
-from .driver import Driver, DriverError, call
+from ..errors import DriverError
+from .driver import Driver, call
 from .records import Record
 
 log = logging.getLogger(__name__)
@@ -23,7 +24,7 @@ async def measure(driver: Driver, record: Record) -> dict[str, int]:
     try:
         response = await call(driver.socket, "NodeGetVolumeStats", request, CALL_SECONDS)
     except DriverError as error:
-        log.warning("could not measure a volume: name=%s error=%s", record.name, error)
+        log.warning("could not measure a volume", extra={"volume": record.name, "error": error})
         return {}
     return {
         field: int(usage.get(key, 0))

@@ -18,16 +18,15 @@ use tokio::time::{sleep, timeout};
 
 use super::items;
 use super::jwt::{Jwt, Key};
+use crate::conn::outbound;
 use crate::proxy::locate::Address;
-use crate::{log, outbound};
 
-/// Between two fetches that nobody asked for. A key that the provider has withdrawn works for at most this long.
+/// A key that the provider has withdrawn works for at most this long.
 const REFRESH: Duration = Duration::from_secs(300);
-/// The same after a failure.
 const RETRY: Duration = Duration::from_secs(10);
 /// The least time between two fetches. Anybody can cause one, with a token that names an unknown key.
 const PAUSE: Duration = Duration::from_secs(1);
-/// For both documents together.
+/// The timeout for the discovery document and the keys together.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for new keys.
 const WAIT: Duration = Duration::from_secs(10);
@@ -48,7 +47,7 @@ pub struct Source {
 struct Fetched {
     count: u64,
     keys: Arc<Vec<Key>>,
-    /// Of the last one; empty if it succeeded.
+    /// The error of the last fetch; empty if it succeeded.
     error: String,
 }
 
@@ -132,8 +131,7 @@ impl Shared {
             let result = result.unwrap_or_else(|_| Err(format!("no response in {} s", FETCH_TIMEOUT.as_secs())));
             let interval = if result.is_ok() { REFRESH } else { RETRY };
             if let Some(error) = result.as_ref().err().filter(|error| self.fetched.borrow().error != **error) {
-                let message = "the keys of an OIDC provider could not be fetched";
-                log::line("warning", message, &[("issuer", &self.source.issuer), ("error", error)]);
+                tracing::warn!(issuer = %self.source.issuer, %error, "the keys of an OIDC provider could not be fetched");
             }
             self.fetched.send_modify(|fetched| {
                 fetched.count += 1;

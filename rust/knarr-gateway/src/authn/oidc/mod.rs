@@ -21,7 +21,7 @@ use parking_lot::RwLock;
 use ring::digest::{SHA256, digest};
 use tokio::runtime::Handle;
 
-use crate::{log, tls};
+use crate::conn::tls;
 use jwt::Jwt;
 use keys::{KeySet, Source};
 use mapping::Mapping;
@@ -37,7 +37,7 @@ pub struct Configuration {
     anonymous: Option<Anonymous>,
 }
 
-/// Where requests without credentials get a user.
+/// The paths on which anonymous requests are allowed.
 enum Anonymous {
     Everywhere,
     Paths(Vec<String>),
@@ -154,18 +154,14 @@ impl Login {
             Err(why) => {
                 if provider.logged.swap(now, Ordering::Relaxed) != now {
                     let reason: String = why.chars().take(512).collect();
-                    log::line(
-                        "warning",
-                        "an OIDC token was rejected",
-                        &[("issuer", &jwt.issuer()), ("reason", &reason)],
-                    );
+                    tracing::warn!(issuer = %jwt.issuer(), %reason, "an OIDC token was rejected");
                 }
                 Some(Err(why))
             }
         }
     }
 
-    /// The same for a TokenReview, with those of `audiences` that the token is for. It is only for the API server.
+    /// Authenticates a token for a TokenReview. Also returns which of `audiences` belong to the API server.
     pub(crate) async fn review(
         &self,
         token: &str,

@@ -1,0 +1,89 @@
+"""Counts and times the calls of any runtime, and gives each namespace a share of them.
+
+Source of the names: Kubernetes 1.34, pkg/kubelet/kuberuntime/instrumented_services.go.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any, Final, cast
+
+from knarr.kits.shares import FairSlots
+
+from .. import metrics
+from ..pools import slots
+from . import Runtime, RuntimeCallError
+
+OPERATIONS: Final = {
+    "info": "status",
+    "run_sandbox": "run_podsandbox",
+    "stop_sandbox": "stop_podsandbox",
+    "remove_sandbox": "remove_podsandbox",
+    "sandbox": "podsandbox_status",
+    "sandboxes": "list_podsandbox",
+    "create_container": "create_container",
+    "start_container": "start_container",
+    "update_container": "update_container",
+    "stop_container": "stop_container",
+    "remove_container": "remove_container",
+    "container": "container_status",
+    "containers": "list_containers",
+    "exec_sync": "exec_sync",
+    "exec_url": "exec",
+    "attach_url": "attach",
+    "port_forward_url": "port_forward",
+    "reopen_log": "reopen_container_log",
+    "image": "image_status",
+    "images": "list_images",
+    "pull_image": "pull_image",
+    "remove_image": "remove_image",
+    "image_filesystem": "image_fs_info",
+    "stats": "list_container_stats",
+}
+"""Maps each method of `Runtime` to kubelet's name for the operation."""
+_POOLS: Final = (
+    ("run_sandbox",),
+    ("start_container", "update_container"),
+    ("stop_sandbox", "remove_sandbox", "remove_container"),
+    ("sandbox", "container", "image"),
+)
+"""Each group has its own pool, so that hanging calls do not delay other groups. Creations, pulls, probes and hooks are
+limited by their callers. Stopping a container never waits, because its grace period is running."""
+CALLS_SHARE = 32
+
+
+def instrument(runtime: Runtime) -> Runtime:
+    return cast("Runtime", _InstrumentedRuntime(runtime))
+
+
+class _InstrumentedRuntime:
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._slots: dict[str, FairSlots] = {}
+        for names in _POOLS:
+            self._slots |= dict.fromkeys(names, slots(CALLS_SHARE))
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr(self._runtime, name)
+        if name in OPERATIONS:
+            found = partial(_call, OPERATIONS[name], found)
+        return partial(_call_in_slot, self._slots[name], found) if name in self._slots else found
+
+
+async def _call_in_slot(
+    pool: FairSlots, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any
+) -> Any:
+    async with pool.hold():
+        return await method(*arguments, **keywords)
+
+
+async def _call(operation: str, method: Callable[..., Awaitable[Any]], /, *arguments: Any, **keywords: Any) -> Any:
+    metrics.RUNTIME_CALLS.increment(operation)
+    metrics.RUNTIME_ERRORS.start(operation)
+    try:
+        with metrics.RUNTIME_DURATION.time(operation):
+            return await method(*arguments, **keywords)
+    except RuntimeCallError:
+        metrics.RUNTIME_ERRORS.increment(operation)
+        raise

@@ -1,0 +1,117 @@
+//! Checks writes of roles, bindings and CertificateSigningRequests before they are stored: users can grant only the
+//! permissions that they hold.
+//!
+//! Source: kubernetes `pkg/registry/rbac/{role,clusterrole,rolebinding,clusterrolebinding}/policybased/storage.go`.
+
+use std::sync::Arc;
+
+use knarr_admission::{Access, Verdict};
+use knarr_authz::{Attributes, Authorizer, Decision, EscalationError, RoleRef, Rule, Target};
+use knarr_base::User;
+use knarr_machinery::{Guard, Received, Request, Resource, Status};
+use knarr_schema::rules::immutable::same_except;
+use knarr_value::Value;
+
+use crate::audit;
+use crate::authz::access;
+use crate::authz::signing_requests;
+
+const GROUP: &str = "rbac.authorization.k8s.io";
+/// The garbage collector changes these without holding a role's rules. Any other change is checked: a label, for example,
+/// can add a role to an aggregated one.
+const UNCHECKED_FIELDS: [[&str; 2]; 3] =
+    [["metadata", "ownerReferences"], ["metadata", "finalizers"], ["metadata", "managedFields"]];
+
+/// Checks with RBAC whether a user may write RBAC's own kinds, and approve or sign certificates.
+pub(crate) struct EscalationGuard(pub Arc<Authorizer>);
+
+impl Guard for EscalationGuard {
+    fn may_write(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
+        let (user, kind) = (&request.user, &request.kind.compiled);
+        let forbidden = |why: String| {
+            Status::forbidden(
+                Resource { group: &kind.group, plural: &kind.plural },
+                new.str_at(&["metadata", "name"]),
+                why,
+            )
+        };
+        if kind.group == signing_requests::GROUP {
+            return match old {
+                Some(old) => signing_requests::check_decision(&self.0, request, new, old).map_err(forbidden),
+                None => signing_requests::check_subject(user, new).map_err(forbidden),
+            };
+        }
+        if kind.group != GROUP || old.is_some_and(|old| same_except(new, old, &UNCHECKED_FIELDS)) {
+            return Ok(());
+        }
+        let checked = match kind.kind.as_str() {
+            "Role" | "ClusterRole" => self.may_write_role(request, new, old),
+            "RoleBinding" | "ClusterRoleBinding" => {
+                self.0.check_binding(user, &request.namespace, &RoleRef::from_binding(new))
+            }
+            _ => return Ok(()),
+        };
+        checked.map_err(|error| match error {
+            EscalationError::Forbidden(why) => forbidden(why),
+            // Kubernetes names the binding's resource here, with the role's name.
+            EscalationError::RoleNotFound(role) => Status::not_found(request.kind.name(), &role),
+        })
+    }
+
+    fn may_create(&self, request: &Request) -> Result<(), Status> {
+        access::require(&self.0, &request.user, &Attributes { verb: "create", target: access::target(request, None) })
+    }
+
+    fn annotate(&self, annotations: Vec<(String, String)>) {
+        audit::with(|trail| annotations.into_iter().for_each(|(key, value)| trail.annotate(key, value)));
+    }
+
+    fn is_audited(&self) -> bool {
+        audit::with(|_| ()).is_some()
+    }
+
+    fn received(&self, body: Received<'_>) {
+        audit::with(|trail| trail.received(body));
+    }
+
+    fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
+        let target = match access.resource {
+            "" => Target::Path(access.path),
+            resource => Target::Resource {
+                group: access.group,
+                resource,
+                subresource: access.subresource,
+                namespace: access.namespace,
+                name: access.name,
+                node_name: access.node_name,
+            },
+        };
+        match self.0.authorize(user, &Attributes { verb: access.verb, target }) {
+            Decision::Denied(reason) => Verdict { allowed: false, reason },
+            _ => Verdict { allowed: true, reason: String::new() },
+        }
+    }
+}
+
+impl EscalationGuard {
+    fn may_write_role(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), EscalationError> {
+        // The verb `escalate` applies to the name in the URL, so a POST needs it for all names.
+        let check = |rules: &[Rule]| self.0.check_role(&request.user, &request.namespace, &request.name, rules);
+        check(&Rule::list_from_role(new))?;
+        let aggregates =
+            |role: &Value| role.path(&["aggregationRule", "clusterRoleSelectors"]).is_some_and(|all| !all.is_empty());
+        // An aggregated role may include any current or future rule.
+        if (aggregates(new) || old.is_some_and(aggregates)) && check(&everything()).is_err() {
+            return Err(EscalationError::Forbidden(
+                "must have cluster-admin privileges to use the aggregationRule".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// All verbs on everything.
+fn everything() -> [Rule; 2] {
+    let paths = Rule { verbs: vec!["*".into()], urls: vec!["*".into()], ..Rule::default() };
+    [Rule::resources(&["*"], "*", &["*"]), paths]
+}

@@ -1,0 +1,82 @@
+//! Updates the authorizer from the store: changed roles and bindings, and pods that are bound to nodes or deleted.
+
+use std::sync::{Arc, LazyLock};
+
+use knarr_authz::{Authorizer, RbacKind};
+use knarr_base::Revision;
+use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_value::stored;
+use memchr::memmem::Finder;
+
+const PODS: &[u8] = b"core/pods/";
+const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
+/// Records per page when starting; the store is locked for only one page at a time.
+const PAGE: usize = 1_000;
+
+/// The sink, subscribed by [`AuthzFeed::start`].
+pub struct AuthzFeed {
+    authorizer: Arc<Authorizer>,
+}
+
+/// Splits the `PLURAL/NAMESPACE/NAME` that follows a key's group.
+fn parts(key: &[u8]) -> Option<(&str, &str, &str)> {
+    let mut parts = std::str::from_utf8(key).ok()?.split('/').skip(1);
+    Some((parts.next()?, parts.next()?, parts.next()?))
+}
+
+/// `spec.nodeName`, from the header alone.
+fn node_of(record: Option<&Arc<Record>>) -> Option<String> {
+    let stored = stored::decode(&record?.value).ok()?;
+    stored.field("spec.nodeName").filter(|node| !node.is_empty()).map(str::to_owned)
+}
+
+/// Whether a pod has one of the two lists through which it can refer to more objects after it was bound.
+fn may_gain_references(pod: &Record) -> bool {
+    static FIELDS: LazyLock<[Finder<'static>; 2]> =
+        LazyLock::new(|| [Finder::new("\"ephemeralContainers\""), Finder::new("\"resourceClaimStatuses\"")]);
+    FIELDS.iter().any(|field| field.find(&pod.value).is_some())
+}
+
+impl AuthzFeed {
+    /// Subscribes, then reads the existing roles and bindings. Concurrent changes are applied twice, which has no effect.
+    /// The watch hub must have subscribed before: the authorizer reads a node's pods from its index, which therefore has
+    /// to change first.
+    pub fn start(store: &Arc<dyn Store>, authorizer: Arc<Authorizer>) -> Result<(), StoreError> {
+        let feed = Arc::new(Self { authorizer });
+        store.subscribe(feed.clone());
+        let mut from = RBAC.to_vec();
+        loop {
+            let (page, _) = store.range(KeySpace::Cluster, &from, b"rbac.authorization.k8s.io0", None, PAGE)?;
+            for (key, record) in &page.records {
+                feed.change(key, Some(record), None);
+            }
+            let Some((last, _)) = page.records.last().filter(|_| page.more) else { return Ok(()) };
+            from = [last.as_ref(), b"\0"].concat();
+        }
+    }
+
+    fn change(&self, key: &[u8], record: Option<&Arc<Record>>, previous: Option<&Arc<Record>>) {
+        if key.starts_with(PODS) {
+            let (before, now) = (node_of(previous), node_of(record));
+            if before != now || record.is_some_and(|record| may_gain_references(record)) {
+                [before, now].into_iter().flatten().for_each(|node| self.authorizer.pods_changed(&node));
+            }
+        } else if key.starts_with(RBAC)
+            && let Some((plural, namespace, name)) = parts(key)
+            && let Some(kind) = RbacKind::from_plural(plural)
+        {
+            let object = record.and_then(|record| stored::to_value(&record.value, record.mod_revision).ok());
+            self.authorizer.apply(kind, namespace, name, object.as_ref());
+        }
+    }
+}
+
+impl Sink for AuthzFeed {
+    fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
+        if space == KeySpace::Cluster {
+            for change in changes {
+                self.change(&change.key, change.record.as_ref(), change.previous.as_ref());
+            }
+        }
+    }
+}

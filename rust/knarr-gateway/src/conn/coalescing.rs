@@ -1,0 +1,127 @@
+//! A connection that sends bookmarks together.
+//!
+//! The watches of a node get their bookmarks in the same second. Each is a stream of its own, so the connection would
+//! write up to 18 times: a TLS record, a system call and a packet each. Nobody waits for a bookmark, so the first one
+//! waits a moment for the others. Everything else is written immediately, with the bookmarks that are there.
+
+use std::io::{IoSlice, Result};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
+
+/// How long a bookmark waits for others. Tens of thousands of them may be due in the same second.
+const PATIENCE: Duration = Duration::from_millis(50);
+
+const NOTHING: u8 = 0;
+const BOOKMARKS: u8 = 1;
+const OTHERS: u8 = 2;
+
+/// What is about to be written on a connection.
+#[derive(Clone, Debug, Default)]
+pub struct Company(Arc<AtomicU8>);
+
+impl Company {
+    pub fn bookmark(&self) {
+        self.0.fetch_max(BOOKMARKS, Ordering::Relaxed);
+    }
+
+    /// Records data that must be written without delay.
+    pub fn other(&self) {
+        self.0.store(OTHERS, Ordering::Relaxed);
+    }
+}
+
+pub struct Gathering<S, G> {
+    stream: S,
+    /// Lives as long as the stream.
+    _guard: G,
+    company: Company,
+    waiting: Option<Pin<Box<Sleep>>>,
+}
+
+impl<S, G> Gathering<S, G> {
+    pub fn new(stream: S, company: Company, guard: G) -> Self {
+        Self { stream, _guard: guard, company, waiting: None }
+    }
+
+    /// Ready when it is time to write.
+    fn gather(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.company.0.swap(NOTHING, Ordering::Relaxed) == BOOKMARKS {
+            let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(PATIENCE)));
+            if waiting.as_mut().poll(cx).is_pending() {
+                self.company.bookmark();
+                return Poll::Pending;
+            }
+        }
+        self.waiting = None;
+        Poll::Ready(())
+    }
+}
+
+impl<S: AsyncRead + Unpin, G: Unpin> AsyncRead for Gathering<S, G> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncWrite + Unpin, G: Unpin> AsyncWrite for Gathering<S, G> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
+        ready!(self.gather(cx));
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<Result<usize>> {
+        ready!(self.gather(cx));
+        Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn bookmarks_wait_and_everything_else_takes_them_along() {
+        let (near, mut far) = tokio::io::duplex(1024);
+        let company = Company::default();
+        let mut connection = Gathering::new(near, company.clone(), ());
+        let began = Instant::now();
+        company.bookmark();
+        connection.write_all(b"a").await.expect("written");
+        assert!(began.elapsed() >= PATIENCE);
+        company.bookmark();
+        assert!(connection.write_all(b"b").now_or_never().is_none());
+        company.other();
+        company.bookmark();
+        connection.write_all(b"bc").now_or_never().expect("without waiting").expect("written");
+        let mut got = [0; 3];
+        far.read_exact(&mut got).await.expect("read");
+        assert_eq!(&got, b"abc");
+    }
+}

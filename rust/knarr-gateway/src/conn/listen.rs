@@ -1,0 +1,249 @@
+//! Accepts connections: TLS, then HTTP/1.1 or HTTP/2 as negotiated by ALPN. The API server and the node's server both
+//! use it.
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use http::Request;
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use knarr_base::{BoxFuture, User};
+use rustls::pki_types::CertificateDer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio_rustls::TlsAcceptor;
+
+use crate::authn::revocation::{Credential, Revocations};
+use crate::authn::x509;
+use crate::conn::coalescing::{Company, Gathering};
+use crate::conn::connections::{Connection, Connections, Open, StreamGuard};
+use crate::conn::revocable::{self, Severable, Tether};
+use crate::conn::tls::ServerTls;
+use crate::limits::open_files::connection_capacity;
+use crate::wire::reply::Reply;
+
+/// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
+/// client can keep open.
+const STREAMS_MAX: u32 = 250;
+/// Bytes that a peer may send before they are read, per stream and per connection. Uploads are small, and there are
+/// many connections.
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
+/// Unsent bytes of one stream's response that HTTP/2 buffers, and the size of an HTTP/1.1 connection's buffers.
+const SEND_BUFFER_BYTES: usize = 128 << 10;
+/// Header bytes of one request: enough for a token and some cookies, many times over.
+const HEADER_BYTES_MAX: u32 = 64 << 10;
+/// A handshake that takes longer is an attack or a dead peer.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// An HTTP/1.1 connection is closed after this time without a complete request.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// Connections that wait in the kernel: about a second of handshakes. Beyond them, a client's first packet is dropped
+/// and sent again after a second or more. Rust's default is 128.
+const BACKLOG: i32 = 1024;
+
+static TURNS: AtomicU32 = AtomicU32::new(0);
+
+/// The identity in the client's certificate.
+#[derive(Clone, Debug)]
+pub enum PeerCertificate {
+    None,
+    /// There is a certificate, but our CA did not sign it, or it has expired, or it names no user.
+    Invalid,
+    User {
+        user: Arc<User>,
+        not_after: i64,
+        credential: Credential,
+    },
+}
+
+impl PeerCertificate {
+    fn verified(chain: &[CertificateDer<'_>], tls: &ServerTls, revocations: &Revocations) -> Option<Self> {
+        let issuer = tls.issuer_of(chain)?;
+        let x509::Subject { mut user, not_after, host } = x509::subject(chain.first()?)?;
+        user.groups.push("system:authenticated".to_owned());
+        let holder = host.map(|(name, since)| revocations.holder(&name, since));
+        Some(Self::User { user: Arc::new(user), not_after, credential: Credential { issuer, holder } })
+    }
+
+    /// Its user, if it is still valid: a connection may outlive its certificate. `now`: seconds since the epoch.
+    pub fn user(&self, now: i64) -> Option<&Arc<User>> {
+        match self {
+            Self::User { user, not_after, credential } if now <= *not_after && !credential.is_revoked() => Some(user),
+            _ => None,
+        }
+    }
+}
+
+/// The other end of a connection.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub address: SocketAddr,
+    pub certificate: PeerCertificate,
+    /// The connection's number. All its watches get their bookmarks in the same second.
+    pub turn: u32,
+    pub company: Company,
+    pub(crate) connection: Arc<Connection>,
+}
+
+/// Answers one request.
+pub type Handler = Arc<dyn Fn(Arc<Peer>, Request<Incoming>) -> BoxFuture<Reply> + Send + Sync>;
+
+/// Opens a listening socket. Accepted connections have keep-alive and no delay. Errors: as for bind(2), for example if
+/// the address is in use.
+pub fn bind(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
+    let listener = std::net::TcpListener::bind(address)?;
+    socket2::SockRef::from(&listener).listen(BACKLOG)?;
+    listener.set_nonblocking(true)?;
+    Ok(listener)
+}
+
+/// Serves until `stop` becomes true. Then it accepts no more connections, lets current requests finish, and returns
+/// after `grace` at the latest.
+pub async fn serve(
+    listener: TcpListener,
+    tls: Arc<ServerTls>,
+    revocations: Arc<Revocations>,
+    handler: Handler,
+    mut stop: watch::Receiver<bool>,
+    grace: Duration,
+) {
+    let all = Connections::default();
+    let swept = all.clone();
+    let tethers = move || swept.list().iter().map(|connection| connection.tether.clone()).collect::<Vec<_>>();
+    let sweeping = tokio::spawn(revocable::sweep(tethers, [tls.changes(), revocations.changes()]));
+    let (drained, mut all_gone) = tokio::sync::mpsc::channel::<()>(1);
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = stop.wait_for(|stop| *stop) => break,
+        };
+        let (tcp, address) = match accepted {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                // Probably out of descriptors: wait until some are closed instead of spinning.
+                tracing::error!(%error, "accept failed");
+                tokio::time::sleep(Duration::from_millis(100)).await;
+                continue;
+            }
+        };
+        let Some(open) = all.admit(address.ip(), connection_capacity()).await else { continue };
+        let (tls, revocations, handler, stop) = (tls.clone(), revocations.clone(), handler.clone(), stop.clone());
+        let (counted, drained) = (open.0.clone(), drained.clone());
+        let task = tokio::spawn(async move {
+            let _drained = drained;
+            connection((tcp, open), address, tls, revocations, handler, stop, grace).await;
+        });
+        counted.served_by(task.abort_handle());
+    }
+    sweeping.abort();
+    drop(drained);
+    drop(listener);
+    // The channel closes when the last connection has dropped its sender.
+    let _ = tokio::time::timeout(grace, all_gone.recv()).await;
+}
+
+/// Use kernel probes instead of HTTP/2 pings, so that an idle connection needs no timer here.
+pub(crate) fn keep_alive(tcp: &TcpStream) {
+    use std::os::fd::AsRawFd;
+    for (level, option, value) in [
+        (libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1),
+        (libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, 60),
+        (libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, 15),
+        (libc::IPPROTO_TCP, libc::TCP_KEEPCNT, 4),
+    ] {
+        let value: libc::c_int = value;
+        // SAFETY: the descriptor stays open during the borrow, and the option's value is the int that setsockopt(2)
+        // expects.
+        #[allow(unsafe_code)]
+        unsafe {
+            let size = std::mem::size_of::<libc::c_int>() as libc::socklen_t;
+            libc::setsockopt(tcp.as_raw_fd(), level, option, std::ptr::from_ref(&value).cast(), size);
+        }
+    }
+}
+
+async fn connection(
+    (tcp, open): (TcpStream, Open),
+    address: SocketAddr,
+    tls: Arc<ServerTls>,
+    revocations: Arc<Revocations>,
+    handler: Handler,
+    stop: watch::Receiver<bool>,
+    grace: Duration,
+) {
+    // A failure does not matter here: the connection then works without these options.
+    let _ = tcp.set_nodelay(true);
+    keep_alive(&tcp);
+    let acceptor = TlsAcceptor::from(tls.config());
+    let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(tcp)).await else { return };
+    let session = stream.get_ref().1;
+    let certificate = match session.peer_certificates() {
+        None | Some([]) => PeerCertificate::None,
+        Some(chain) => PeerCertificate::verified(chain, &tls, &revocations).unwrap_or(PeerCertificate::Invalid),
+    };
+    let tether = open.0.tether.clone();
+    if let PeerCertificate::User { credential, .. } = &certificate {
+        tether.add(credential);
+    }
+    let h2 = session.alpn_protocol() == Some(b"h2");
+    let (turn, company) = (TURNS.fetch_add(1, Ordering::Relaxed), Company::default());
+    let peer = Arc::new(Peer { address, certificate, turn, company: company.clone(), connection: open.0.clone() });
+    let service = service_fn(move |request| {
+        let (answer, peer) = (handler(peer.clone(), request), peer.clone());
+        async move {
+            let busy = peer.connection.busy();
+            let mut answer = answer.await;
+            if answer.status() == http::StatusCode::SWITCHING_PROTOCOLS {
+                peer.connection.upgraded();
+            }
+            answer.body_mut().keep(StreamGuard { busy: Some(busy), ..StreamGuard::default() });
+            peer.company.other();
+            Ok::<_, std::convert::Infallible>(answer)
+        }
+    });
+    let io = TokioIo::new(Gathering::new(Severable { stream, tether: tether.clone() }, company, open));
+    if h2 {
+        let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+        builder
+            .max_concurrent_streams(STREAMS_MAX)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .max_send_buf_size(SEND_BUFFER_BYTES)
+            .max_header_list_size(HEADER_BYTES_MAX);
+        let connection = builder.serve_connection(io, service);
+        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
+    } else {
+        let mut builder = hyper::server::conn::http1::Builder::new();
+        builder.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT).max_buf_size(SEND_BUFFER_BYTES);
+        let connection = builder.serve_connection(io, service).with_upgrades();
+        until_stopped(connection, |connection| connection.graceful_shutdown(), stop, &tether, grace).await;
+    }
+}
+
+/// Drives a connection, and ignores its errors. When the server stops or a credential is revoked, the connection gets
+/// `grace` to end.
+async fn until_stopped<C, E>(
+    connection: C,
+    shut_down: impl FnOnce(std::pin::Pin<&mut C>),
+    mut stop: watch::Receiver<bool>,
+    tether: &Tether,
+    grace: Duration,
+) where
+    C: Future<Output = Result<(), E>>,
+{
+    let mut connection = std::pin::pin!(connection);
+    let stopped = tokio::select! {
+        _ = &mut connection => false,
+        _ = stop.wait_for(|stop| *stop) => true,
+        () = tether.ending() => true,
+    };
+    if stopped {
+        shut_down(connection.as_mut());
+        let _ = tokio::time::timeout(grace, connection).await;
+    }
+}

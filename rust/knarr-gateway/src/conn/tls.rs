@@ -1,0 +1,221 @@
+//! TLS: the server's certificate and the CAs of its clients, both replaceable while it serves, and client connections
+//! to kubelets.
+//!
+//! The crypto provider (ring) is passed explicitly everywhere, because rustls panics if it has to choose between two
+//! providers in one process.
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use knarr_tls::{ClientVerifier, ServerVerifier};
+use rustls::client::WantsClientCert;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ConfigBuilder, ServerConfig};
+use rustls_pki_types::pem::PemObject;
+use tokio::sync::watch;
+
+use crate::authn::revocation::Issuer;
+
+/// Certificates or keys are not usable: which ones and why, on one line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsError(pub String);
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for TlsError {}
+
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// All certificates in a PEM text. Errors: there are none, or some are damaged.
+pub fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    match found {
+        Ok(list) if list.is_empty() => Err(TlsError(format!("{what}: no certificate in the PEM"))),
+        Ok(list) => Ok(list),
+        Err(error) => Err(TlsError(format!("{what}: {error}"))),
+    }
+}
+
+pub(crate) fn certified_key(certificate: &[u8], key: &[u8], what: &str) -> Result<CertifiedKey, TlsError> {
+    let chain = certificates(certificate, what)?;
+    let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| TlsError(format!("{what}: private key: {error}")))?;
+    knarr_tls::certified_key(chain, key).map_err(|error| TlsError(format!("{what}: {error}")))
+}
+
+fn verifier(ca: &[u8], what: &str) -> Result<ServerVerifier, TlsError> {
+    ServerVerifier::trusting(certificates(ca, what)?).map_err(|error| TlsError(format!("{what}: {error}")))
+}
+
+/// The certificate for new connections.
+#[derive(Debug)]
+pub struct Certificate(ArcSwap<CertifiedKey>);
+
+impl Certificate {
+    /// Sets another certificate and key (PEM). After an error the old ones stay in use.
+    pub fn reload(&self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
+        self.0.store(Arc::new(certified_key(certificate, key, "serving certificate")?));
+        Ok(())
+    }
+}
+
+impl ResolvesServerCert for Certificate {
+    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        Some(self.0.load_full())
+    }
+}
+
+/// One CA of clients.
+struct Authority {
+    certificate: CertificateDer<'static>,
+    verifier: ClientVerifier,
+    issuer: Issuer,
+}
+
+/// The CAs of clients, and the settings that name them in a handshake.
+struct Clients {
+    authorities: Vec<Authority>,
+    config: Arc<ServerConfig>,
+}
+
+impl Clients {
+    /// `known` are the previous CAs. Certificates that they verified stay valid if the CA is still in `client_ca`.
+    fn new(
+        client_ca: &[u8],
+        known: &[Authority],
+        ours: Arc<Certificate>,
+        alpn: Vec<Vec<u8>>,
+    ) -> Result<Self, TlsError> {
+        let verifier = |list| ClientVerifier::new(list).map_err(|error| TlsError(format!("client CA: {error}")));
+        let all = certificates(client_ca, "client CA")?;
+        let mut config = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| TlsError(error.to_string()))?
+            .with_client_cert_verifier(Arc::new(verifier(all.clone())?))
+            .with_cert_resolver(ours);
+        config.alpn_protocols = alpn;
+        // Send one session ticket; the default of two costs a write that none of our clients needs.
+        config.send_tls13_tickets = 1;
+        let mut authorities = Vec::new();
+        for certificate in all {
+            let same = known.iter().find(|known| known.certificate == certificate);
+            let issuer = same.map(|same| same.issuer.clone()).unwrap_or_default();
+            authorities.push(Authority { verifier: verifier(vec![certificate.clone()])?, certificate, issuer });
+        }
+        Ok(Self { authorities, config: Arc::new(config) })
+    }
+}
+
+/// A server's TLS settings, all in PEM.
+pub struct ServerTls {
+    pub certificate: Arc<Certificate>,
+    clients: ArcSwap<Clients>,
+    changed: watch::Sender<()>,
+}
+
+impl ServerTls {
+    /// `alpn`: the offered protocols, best first.
+    pub fn new(certificate: &[u8], key: &[u8], client_ca: &[u8], alpn: &[&[u8]]) -> Result<Self, TlsError> {
+        let certificate =
+            Arc::new(Certificate(ArcSwap::from_pointee(certified_key(certificate, key, "serving certificate")?)));
+        let alpn = alpn.iter().map(|protocol| protocol.to_vec()).collect();
+        let clients = ArcSwap::from_pointee(Clients::new(client_ca, &[], certificate.clone(), alpn)?);
+        Ok(Self { certificate, clients, changed: watch::Sender::new(()) })
+    }
+
+    /// Trusts these CAs from now on. The clients of the others lose their access, also on open connections. After an
+    /// error nothing has changed.
+    pub fn set_client_ca(&self, client_ca: &[u8]) -> Result<(), TlsError> {
+        let before = self.clients.load_full();
+        let alpn = before.config.alpn_protocols.clone();
+        let now = Arc::new(Clients::new(client_ca, &before.authorities, self.certificate.clone(), alpn)?);
+        self.clients.store(now.clone());
+        let is_kept = |known: &Authority| now.authorities.iter().any(|kept| kept.certificate == known.certificate);
+        before.authorities.iter().filter(|known| !is_kept(known)).for_each(|known| known.issuer.retire());
+        self.changed.send_replace(());
+        Ok(())
+    }
+
+    pub(crate) fn config(&self) -> Arc<ServerConfig> {
+        self.clients.load().config.clone()
+    }
+
+    /// The CA under which a client's chain is valid.
+    pub(crate) fn issuer_of(&self, chain: &[CertificateDer<'_>]) -> Option<Issuer> {
+        let clients = self.clients.load();
+        clients.authorities.iter().find(|each| each.verifier.verify(chain)).map(|each| each.issuer.clone())
+    }
+
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.changed.subscribe()
+    }
+}
+
+/// Settings for connections to kubelets: their certificates are verified with `ca`, and we present ours.
+pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
+    let ours = SingleCertAndKey::from(certified_key(certificate, key, "kubelet client certificate")?);
+    Ok(Arc::new(client(verifier(ca, "kubelet CA")?)?.with_client_cert_resolver(Arc::new(ours))))
+}
+
+/// Settings for connections to pods. Any certificate is accepted, because we cannot verify them.
+pub fn unverified() -> Result<Arc<ClientConfig>, TlsError> {
+    Ok(Arc::new(client(ServerVerifier::insecure())?.with_no_client_auth()))
+}
+
+/// Settings for anonymous connections to masters and webhooks: their certificates are verified with `ca`, or, if that is
+/// empty, with the CAs of the system.
+pub fn trusting(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
+    let verifier = if ca.is_empty() { ServerVerifier::system() } else { verifier(ca, "CA")? };
+    Ok(Arc::new(client(verifier)?.with_no_client_auth()))
+}
+
+/// Like [`trusting`], and the CAs are those that `file` has at each connection.
+pub fn following(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>, TlsError> {
+    Ok(Arc::new(client(verifier(ca, "CA")?.following(file))?.with_no_client_auth()))
+}
+
+/// Settings for connections to aggregated API servers. ca: as for [`trusting`]; None accepts any certificate.
+pub(crate) fn front_proxy(ca: Option<&[u8]>, ours: Option<Arc<CertifiedKey>>) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder = client(match ca {
+        None => ServerVerifier::insecure(),
+        Some([]) => ServerVerifier::system(),
+        Some(ca) => verifier(ca, "caBundle")?,
+    })?;
+    Ok(Arc::new(match ours {
+        Some(ours) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(ours))),
+        None => builder.with_no_client_auth(),
+    }))
+}
+
+fn client(verifier: ServerVerifier) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
+    let builder = ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .map_err(|error| TlsError(error.to_string()))?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)))
+}
+
+/// Why a handshake failed, in the words of Go's client if it has any.
+pub fn explain(error: &std::io::Error) -> String {
+    use rustls::CertificateError::{Expired, ExpiredContext, NotValidForName, NotValidForNameContext, UnknownIssuer};
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let Some(rustls::Error::InvalidCertificate(why)) = cause else { return format!("tls: {error}") };
+    let why = match why {
+        UnknownIssuer => "x509: certificate signed by unknown authority".to_owned(),
+        Expired | ExpiredContext { .. } => "x509: certificate has expired or is not yet valid".to_owned(),
+        NotValidForName | NotValidForNameContext { .. } => {
+            format!("x509: certificate is not valid for this name: {why}")
+        }
+        other => format!("x509: {other}"),
+    };
+    format!("tls: failed to verify certificate: {why}")
+}

@@ -1,0 +1,96 @@
+//! Limits the memory of large responses that clients have not read yet, and how long they may take.
+//!
+//! Without this, a client could request large lists, read none of them, and keep each in memory as long as its
+//! connection lasts. So these responses share a budget, of which one user gets a quarter. If a client has not read its
+//! response when the request's time is over, the response is dropped and the stream breaks off.
+
+use std::time::Duration;
+
+use knarr_machinery::Status;
+
+use crate::limits::shares::{Reservation, Shares};
+use crate::wire::body::{Held, ReplyBody};
+use crate::wire::reply::{self, Reply};
+
+/// Smaller responses are not counted, because the buffers of their connections need as much.
+const SMALL_BYTES: usize = 64 << 10;
+/// The unit in which the budget is counted.
+const PIECE_BYTES: usize = 4 << 10;
+
+/// This many users can use their whole share of the budget at once.
+const SHARES: u32 = 4;
+
+/// The budget of a server.
+pub struct Unread {
+    budget: Shares,
+    pieces_max: u32,
+    /// How long a response waits for space while none of the others is being read.
+    wait: Duration,
+    /// How long a client may take to read a response.
+    limit: Duration,
+}
+
+impl Unread {
+    pub fn new(bytes_max: usize, wait: Duration, limit: Duration) -> Self {
+        let pieces_max = u32::try_from(bytes_max / PIECE_BYTES).unwrap_or(u32::MAX).max(SHARES);
+        Self { budget: Shares::new(pieces_max, pieces_max / SHARES), pieces_max, wait, limit }
+    }
+
+    /// Counts a response until it has been read. If there is no space in time, it is dropped, and the client gets a 429.
+    /// After a write it gets a 504, because clients repeat a request after a 429.
+    pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
+        let Some(pieces) = self.pieces(&reply) else { return reply };
+        match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
+            Some(room) => self.counted(reply, room),
+            None if mutating => {
+                reply::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
+            }
+            None => self.too_many(),
+        }
+    }
+
+    /// Like `hold`, for a read. It must not wait in memory, so it is dropped and built again when there is space.
+    pub async fn hold_read<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
+        let reply = build().await;
+        let Some(pieces) = self.pieces(&reply) else { return reply };
+        if let Some(room) = self.budget.try_reserve(user, pieces) {
+            return self.counted(reply, room);
+        }
+        drop(reply);
+        let Some(room) = self.budget.reserve_unless_stalled(user, pieces, self.wait).await else {
+            return self.too_many();
+        };
+        let reply = build().await;
+        // A list that has grown a little keeps its reservation, or it would queue for ever in a growing cluster.
+        if self.pieces(&reply).unwrap_or(0) as usize > 2 * room.units() {
+            self.too_many()
+        } else {
+            self.counted(reply, room)
+        }
+    }
+
+    /// None for a small response. Even the largest one leaves a share for other users.
+    fn pieces(&self, reply: &Reply) -> Option<u32> {
+        let bytes = reply.body().weight();
+        let pieces = u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
+        (bytes > SMALL_BYTES).then(|| pieces.min(self.pieces_max - self.pieces_max / SHARES))
+    }
+
+    fn counted(&self, reply: Reply, room: Reservation) -> Reply {
+        reply.map(|body| ReplyBody::Held(Held::new(body, room, self.limit)))
+    }
+
+    /// Bytes of unread responses, for /metrics.
+    pub fn bytes(&self) -> usize {
+        (self.pieces_max as usize - self.budget.available()) * PIECE_BYTES
+    }
+
+    fn too_many(&self) -> Reply {
+        let all = self.pieces_max as usize * PIECE_BYTES;
+        let message = format!(
+            "the limit of unread responses is reached: {} bytes for one user, {all} for all",
+            all / SHARES as usize
+        );
+        reply::rejection(&Status::too_many_requests(message, 1))
+    }
+}

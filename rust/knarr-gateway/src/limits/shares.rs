@@ -1,0 +1,182 @@
+//! Resource pools with waiting. [`Shares`] caps each user's part of a pool, so that some is left for the others.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, Hash};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+/// Waits in a queue for as long as it moves. None: `progress` has not changed for the time `wait`.
+pub async fn unless_stalled<T>(wait: Duration, progress: impl Fn() -> u64, turn: impl Future<Output = T>) -> Option<T> {
+    let mut turn = std::pin::pin!(turn);
+    loop {
+        let before = progress();
+        match tokio::time::timeout(wait, &mut turn).await {
+            Ok(granted) => return Some(granted),
+            Err(_) if progress() == before => return None,
+            Err(_) => {}
+        }
+    }
+}
+
+/// Forgets unused entries before a table grows.
+pub fn make_room<K: Eq + Hash, V>(table: &mut HashMap<K, V, impl BuildHasher>, is_used: impl Fn(&V) -> bool) {
+    if table.len() == table.capacity() {
+        table.retain(|_, value| is_used(value));
+        table.reserve(table.len());
+    }
+}
+
+/// A number of units, which are granted in the order of the requests.
+pub struct Pool {
+    size: u32,
+    free: Semaphore,
+    progress: AtomicU64,
+}
+
+/// Units of a pool. Dropping it returns them.
+pub struct Units {
+    pool: Arc<Pool>,
+    count: u32,
+}
+
+impl Units {
+    fn advance(&self) {
+        self.pool.progress.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Units {
+    fn drop(&mut self) {
+        self.advance();
+        self.pool.free.add_permits(self.count as usize);
+    }
+}
+
+impl Pool {
+    pub fn new(size: u32) -> Arc<Self> {
+        Arc::new(Self { size, free: Semaphore::new(size as usize), progress: AtomicU64::new(0) })
+    }
+
+    pub fn size(&self) -> u32 {
+        self.size
+    }
+
+    /// Waits for units. A request for more than exist gets all of them.
+    pub async fn take(self: &Arc<Self>, count: u32) -> Units {
+        let count = count.min(self.size);
+        self.free.acquire_many(count).await.expect("it is never closed").forget();
+        Units { pool: self.clone(), count }
+    }
+
+    /// Like `take`; None instead of waiting.
+    pub fn try_take(self: &Arc<Self>, count: u32) -> Option<Units> {
+        let count = count.min(self.size);
+        self.free.try_acquire_many(count).ok()?.forget();
+        Some(Units { pool: self.clone(), count })
+    }
+
+    /// Like `take`; None if the holders of the units make no progress for the time `wait`.
+    pub async fn take_unless_stalled(self: &Arc<Self>, count: u32, wait: Duration) -> Option<Units> {
+        unless_stalled(wait, || self.progress.load(Ordering::Relaxed), self.take(count)).await
+    }
+}
+
+/// Whose share a user's requests take. The ServiceAccounts of a namespace have one together, because whoever can create
+/// them could otherwise take every share. Those of kube-system are the cluster's components.
+pub fn share_holder(user: &str) -> &str {
+    const PREFIX: &str = "system:serviceaccount:";
+    match user.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
+        None | Some(("kube-system", _)) => user,
+        Some((namespace, _)) => &user[..=PREFIX.len() + namespace.len()],
+    }
+}
+
+pub struct Shares {
+    total: Arc<Pool>,
+    share: u32,
+    users: Mutex<HashMap<String, Weak<Pool>>>,
+}
+
+/// Units of a budget. Dropping it returns them.
+pub struct Reservation {
+    share: Units,
+    total: Units,
+}
+
+impl Reservation {
+    pub fn units(&self) -> usize {
+        self.total.count as usize
+    }
+
+    /// Tells those who wait that the holder is making progress.
+    pub fn advance(&self) {
+        self.share.advance();
+        self.total.advance();
+    }
+}
+
+impl Shares {
+    pub fn new(total: u32, share: u32) -> Self {
+        Self { total: Pool::new(total), share, users: Mutex::default() }
+    }
+
+    /// Waits for units. More than a share are granted only while the user holds nothing else. The user's share comes
+    /// first, so that the user's backlog does not queue in front of others.
+    pub async fn reserve(&self, user: &str, units: u32) -> Reservation {
+        Reservation { share: self.share_of(user).take(units).await, total: self.total.take(units).await }
+    }
+
+    /// Like `reserve`; None if the holders make no progress for the time `wait`.
+    pub async fn reserve_unless_stalled(&self, user: &str, units: u32, wait: Duration) -> Option<Reservation> {
+        let share = self.share_of(user).take_unless_stalled(units, wait).await?;
+        Some(Reservation { share, total: self.total.take_unless_stalled(units, wait).await? })
+    }
+
+    /// Like `reserve`; None instead of waiting.
+    pub fn try_reserve(&self, user: &str, units: u32) -> Option<Reservation> {
+        Some(Reservation { share: self.share_of(user).try_take(units)?, total: self.total.try_take(units)? })
+    }
+
+    pub fn available(&self) -> usize {
+        self.total.free.available_permits()
+    }
+
+    fn share_of(&self, user: &str) -> Arc<Pool> {
+        let user = share_holder(user);
+        let mut users = self.users.lock();
+        if let Some(share) = users.get(user).and_then(Weak::upgrade) {
+            return share;
+        }
+        make_room(&mut users, |share| share.strong_count() > 0);
+        let share = Pool::new(self.share);
+        users.insert(user.to_owned(), Arc::downgrade(&share));
+        share
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn the_service_accounts_of_a_namespace_have_one_share() {
+        let shares = Shares::new(10, 1);
+        let accounts = ["team:a", "team:b", "team-2:a", "kube-system:a", "kube-system:b"];
+        let held = accounts.map(|account| shares.try_reserve(&format!("system:serviceaccount:{account}"), 1));
+        assert_eq!(held.each_ref().map(Option::is_some), [true, false, true, true, true]);
+    }
+
+    #[tokio::test]
+    async fn a_request_waits_only_while_the_queue_moves() {
+        let looks = Cell::new(0);
+        let progress = || looks.replace(looks.get() + 1).min(6);
+        assert_eq!(unless_stalled(Duration::from_millis(1), progress, std::future::pending::<()>()).await, None);
+        assert_eq!(looks.get(), 8, "three waits with progress, and one without");
+    }
+}

@@ -1,0 +1,339 @@
+//! The body of a response: complete in memory, a watch from the hub, or a proxied stream.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt;
+use knarr_watch::{WatchItem, Watcher};
+use parking_lot::Mutex;
+use tokio::task::AbortHandle;
+
+use crate::conn::coalescing::Company;
+use crate::conn::connections::StreamGuard;
+use crate::limits::shares::Reservation;
+
+/// An error while a body is sent. It ends the connection or stream.
+pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
+
+/// Bytes joined into one frame of a busy watch: small enough to keep data flowing, large enough to fill TLS records and
+/// h2 frames.
+const JOINED_BYTES_MAX: usize = 64 << 10;
+
+/// Bytes returned at once. HTTP/2 buffers everything it gets while the client does not read, regardless of the size.
+const FRAME_BYTES_MAX: usize = 128 << 10;
+
+/// Takes the next frame. The frames of large bytes are copies, because a slice in HTTP/2's buffer would keep all of them
+/// in memory, also after they have stopped counting as unread.
+fn take_frame(bytes: &mut Bytes) -> Bytes {
+    if bytes.len() <= FRAME_BYTES_MAX {
+        return std::mem::take(bytes);
+    }
+    let frame = Bytes::copy_from_slice(&bytes.split_to(FRAME_BYTES_MAX));
+    if bytes.len() <= FRAME_BYTES_MAX {
+        *bytes = Bytes::copy_from_slice(&bytes[..]);
+    }
+    frame
+}
+
+/// The body of a response. Keep it small, because every idle stream has one.
+pub enum ReplyBody {
+    Empty,
+    One(Bytes),
+    Many(VecDeque<Bytes>),
+    Watch(Box<WatchBody>),
+    /// Another body, which counts against the budget for unread responses.
+    Held(Held),
+    Stream(Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>),
+}
+
+impl std::fmt::Debug for ReplyBody {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ReplyBody({:?} bytes)", self.len())
+    }
+}
+
+impl ReplyBody {
+    /// Bytes, in the pieces in which they arrived.
+    pub fn whole(mut chunks: Vec<Bytes>) -> Self {
+        chunks.retain(|chunk| !chunk.is_empty());
+        match chunks.len() {
+            0 => Self::Empty,
+            1 => Self::One(chunks.swap_remove(0)),
+            _ => Self::Many(chunks.into()),
+        }
+    }
+
+    /// The length, if it is known before sending.
+    pub fn len(&self) -> Option<u64> {
+        match self {
+            Self::Empty => Some(0),
+            Self::One(bytes) => Some(bytes.len() as u64),
+            Self::Many(chunks) => Some(chunks.iter().map(|chunk| chunk.len() as u64).sum()),
+            Self::Watch(_) | Self::Held(_) | Self::Stream(_) => None,
+        }
+    }
+
+    /// Memory that the body needs until it has been read. For a watch, that is the size of its initial objects.
+    pub fn weight(&self) -> usize {
+        match self {
+            Self::Watch(watch) => watch.watcher.initial_bytes(),
+            _ => self.len().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0),
+        }
+    }
+
+    /// Calls `read` with the whole body; with nothing for a stream.
+    pub(crate) fn with_chunks<T>(&self, read: impl FnOnce(&[Bytes]) -> T) -> T {
+        let of = |body: &Self| match body {
+            Self::One(bytes) => vec![bytes.clone()],
+            Self::Many(chunks) => chunks.iter().cloned().collect(),
+            _ => Vec::new(),
+        };
+        match self {
+            Self::One(bytes) => read(std::slice::from_ref(bytes)),
+            Self::Held(held) => {
+                let chunks = held.load.lock().as_ref().map(|load| of(&load.body));
+                read(&chunks.unwrap_or_default())
+            }
+            other => read(&of(other)),
+        }
+    }
+
+    /// Holds the guard until a stream has ended. Other bodies drop it.
+    pub(crate) fn keep(&mut self, guard: StreamGuard) {
+        match self {
+            Self::Empty | Self::One(_) | Self::Many(_) => {}
+            Self::Watch(watch) => {
+                watch.guard.usage = watch.guard.usage.take().or(guard.usage);
+                watch.guard.busy = watch.guard.busy.take().or(guard.busy);
+                watch.guard.trail = watch.guard.trail.take().or(guard.trail);
+            }
+            Self::Held(held) => {
+                if let Some(load) = held.load.lock().as_mut() {
+                    load.body.keep(guard);
+                }
+            }
+            Self::Stream(_) => {
+                let stream = std::mem::replace(self, Self::Empty);
+                *self = Self::Stream(Box::pin(stream.map_err(move |error| {
+                    let _kept = &guard;
+                    error
+                })));
+            }
+        }
+    }
+
+    /// The next piece as it was created; for a watch, one event. None: the end, or a failure that ends it.
+    pub fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        match self {
+            Self::Watch(watch) => return watch.next(cx),
+            Self::Held(held) => return held.poll(cx, ReplyBody::poll_piece).map(|piece| piece.ok().flatten()),
+            _ => {}
+        }
+        loop {
+            match std::task::ready!(Pin::new(&mut *self).poll_frame(cx)) {
+                // Trailers are not included.
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) => return Poll::Ready(Some(data)),
+                    Err(_) => continue,
+                },
+                Some(Err(_)) | None => return Poll::Ready(None),
+            }
+        }
+    }
+}
+
+impl Body for ReplyBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let next = match &mut *self {
+            Self::Empty => None,
+            Self::One(bytes) => {
+                let piece = take_frame(bytes);
+                if bytes.is_empty() {
+                    *self = Self::Empty;
+                }
+                Some(piece)
+            }
+            Self::Many(chunks) => match chunks.front_mut() {
+                Some(large) if large.len() > FRAME_BYTES_MAX => Some(take_frame(large)),
+                _ => chunks.pop_front(),
+            },
+            Self::Watch(watch) => return watch.poll(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
+            Self::Held(held) => {
+                let frame = held.poll(cx, |body, cx| Pin::new(body).poll_frame(cx));
+                return frame.map(|frame| frame.unwrap_or_else(|late| Some(Err(late))));
+            }
+            Self::Stream(stream) => return stream.as_mut().poll_frame(cx),
+        };
+        Poll::Ready(next.map(|bytes| Ok(Frame::data(bytes))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.len() == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match (self, self.len()) {
+            (Self::Stream(stream), _) => stream.size_hint(),
+            (_, Some(length)) => SizeHint::with_exact(length),
+            (_, None) => SizeHint::default(),
+        }
+    }
+}
+
+/// A body and its share of the budget for unread responses. It returns its share as soon as no large part is left.
+struct Load {
+    body: ReplyBody,
+    room: Option<Reservation>,
+}
+
+/// A body that counts as unread. It is dropped at its time limit.
+pub struct Held {
+    load: Arc<Mutex<Option<Load>>>,
+    timer: AbortHandle,
+}
+
+impl Held {
+    pub(crate) fn new(body: ReplyBody, room: Reservation, limit: Duration) -> Self {
+        let load = Arc::new(Mutex::new(Some(Load { body, room: Some(room) })));
+        let late = load.clone();
+        let timer = tokio::spawn(async move {
+            tokio::time::sleep(limit).await;
+            // A connection that waits for its client does not poll the body any more, so the body must be removed from
+            // outside.
+            let mut load = late.lock();
+            if load.as_ref().is_some_and(|load| load.room.is_some()) {
+                *load = None;
+            }
+        });
+        Self { load, timer: timer.abort_handle() }
+    }
+
+    /// The result of polling the body. Errors: it was not read in time.
+    pub fn poll<T>(
+        &self,
+        cx: &mut Context<'_>,
+        poll: impl FnOnce(&mut ReplyBody, &mut Context<'_>) -> Poll<T>,
+    ) -> Poll<Result<T, BodyError>> {
+        let mut held = self.load.lock();
+        let Some(load) = held.as_mut() else {
+            return Poll::Ready(Err("the answer was not read in time".into()));
+        };
+        let piece = std::task::ready!(poll(&mut load.body, cx));
+        if let Some(room) = &load.room {
+            room.advance();
+            if load.body.weight() == 0 {
+                load.room = None;
+            }
+        }
+        Poll::Ready(Ok(piece))
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.timer.abort();
+    }
+}
+
+/// Metrics of all watches of a server.
+#[derive(Debug, Default)]
+pub struct WatchFigures {
+    pub open: AtomicI64,
+    pub frames: AtomicU64,
+}
+
+/// A watch's frames, which are shared with all other watchers of the same encoding. Under load, several are joined into
+/// one write.
+pub struct WatchBody {
+    watcher: Watcher,
+    /// Taken from the watcher, but too large to join.
+    held: Option<Bytes>,
+    ended: bool,
+    figures: Arc<WatchFigures>,
+    company: Company,
+    guard: StreamGuard,
+}
+
+impl WatchBody {
+    pub fn new(watcher: Watcher, figures: Arc<WatchFigures>, company: Company) -> Self {
+        figures.open.fetch_add(1, Ordering::Relaxed);
+        Self { watcher, held: None, ended: false, figures, company, guard: StreamGuard::default() }
+    }
+
+    fn next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        if let Some(bytes) = self.held.take() {
+            return Poll::Ready(Some(bytes));
+        }
+        if self.ended {
+            return Poll::Ready(None);
+        }
+        match self.watcher.poll_next(cx) {
+            Poll::Pending => Poll::Pending,
+            Poll::Ready(None) => {
+                self.ended = true;
+                Poll::Ready(None)
+            }
+            Poll::Ready(Some(item)) => {
+                self.figures.frames.fetch_add(1, Ordering::Relaxed);
+                match item {
+                    WatchItem::Frame(bytes) => {
+                        self.company.other();
+                        Poll::Ready(Some(bytes))
+                    }
+                    WatchItem::Bookmark(bytes) => {
+                        self.company.bookmark();
+                        Poll::Ready(Some(bytes))
+                    }
+                    WatchItem::End(bytes) => {
+                        self.company.other();
+                        self.ended = true;
+                        Poll::Ready(Some(bytes))
+                    }
+                }
+            }
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        let mut first = match self.next(cx) {
+            Poll::Ready(Some(bytes)) => bytes,
+            other => return other,
+        };
+        if first.len() > FRAME_BYTES_MAX {
+            let frame = take_frame(&mut first);
+            self.held = Some(first);
+            return Poll::Ready(Some(frame));
+        }
+        let mut joined: Option<BytesMut> = None;
+        // A poll that finds nothing registers the waker. Collected frames are sent first, and then hyper polls again.
+        while let Poll::Ready(Some(next)) = self.next(cx) {
+            let length = joined.as_ref().map_or(first.len(), BytesMut::len);
+            if length + next.len() > JOINED_BYTES_MAX {
+                self.held = Some(next);
+                break;
+            }
+            let buffer = joined.get_or_insert_with(|| {
+                let mut buffer = BytesMut::with_capacity((first.len() + next.len()) * 2);
+                buffer.extend_from_slice(&first);
+                buffer
+            });
+            buffer.extend_from_slice(&next);
+        }
+        Poll::Ready(Some(joined.map_or(first, BytesMut::freeze)))
+    }
+}
+
+impl Drop for WatchBody {
+    fn drop(&mut self) {
+        self.figures.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,226 @@
+//! Connection upgrades: parses the request headers, does the WebSocket handshake, and copies bytes between two upgraded
+//! connections.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use futures_util::SinkExt;
+use futures_util::stream::{SplitSink, SplitStream};
+use http::HeaderMap;
+use http::header::{CONNECTION, HeaderValue, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, copy_bidirectional_with_sizes};
+use tokio::sync::Notify;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+
+use crate::wire::body::ReplyBody;
+use crate::wire::reply::{Reply, text};
+
+/// A client's WebSocket.
+pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Maximum size of a message; clients send 32 kB at a time.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// The same on a watch or log, whose client has nothing to send.
+const IGNORED_MESSAGE_BYTES_MAX: usize = 16 << 10;
+/// The buffer size in each direction.
+const COPY_BYTES: usize = 64 << 10;
+/// How long a client may take to read the last frames.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The constant that RFC 6455 appends to a client's key before hashing.
+const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
+
+/// The prefix of a subprotocol that contains a token; the rest is the token in base64url.
+const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
+
+/// The items of a header that is a list.
+pub fn texts(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &str> {
+    headers
+        .get_all(name)
+        .iter()
+        .filter_map(|value| value.to_str().ok())
+        .flat_map(|value| value.split(','))
+        .map(str::trim)
+}
+
+/// The protocol of a requested upgrade (`websocket`, `SPDY/3.1`), if there is one.
+pub fn wanted(headers: &HeaderMap) -> Option<&str> {
+    texts(headers, CONNECTION)
+        .any(|token| token.eq_ignore_ascii_case("upgrade"))
+        .then(|| texts(headers, UPGRADE).next())?
+}
+
+/// A bearer token among the subprotocols, because browsers cannot send it elsewhere.
+pub fn bearer(headers: &HeaderMap) -> Option<String> {
+    let encoded = texts(headers, SEC_WEBSOCKET_PROTOCOL).find_map(|offer| offer.strip_prefix(BEARER))?;
+    String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
+}
+
+/// Removes tokens from the subprotocols, so that nothing after authentication sees them.
+pub fn forget_bearer(headers: &mut HeaderMap) {
+    if bearer(headers).is_none() {
+        return;
+    }
+    let rest: Vec<&str> = subprotocols(headers).into_iter().filter(|offer| !offer.starts_with(BEARER)).collect();
+    let rest = HeaderValue::from_str(&rest.join(", ")).ok().filter(|rest| !rest.is_empty());
+    headers.remove(SEC_WEBSOCKET_PROTOCOL);
+    if let Some(rest) = rest {
+        headers.insert(SEC_WEBSOCKET_PROTOCOL, rest);
+    }
+}
+
+/// The offered WebSocket subprotocols, in order.
+pub fn subprotocols(headers: &HeaderMap) -> Vec<&str> {
+    texts(headers, SEC_WEBSOCKET_PROTOCOL).filter(|offer| !offer.is_empty()).collect()
+}
+
+/// The 101 response that completes a WebSocket handshake; `subprotocol` may be empty. Errors: 400 if the request has no
+/// key.
+pub fn accept_websocket(headers: &HeaderMap, subprotocol: &str) -> Result<Reply, Box<Reply>> {
+    let Some(key) = headers.get(SEC_WEBSOCKET_KEY) else {
+        return Err(Box::new(text(400, "websocket: the header Sec-WebSocket-Key is missing")));
+    };
+    let mut sha1 = ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY);
+    sha1.update(key.as_bytes());
+    sha1.update(WEBSOCKET_GUID);
+    let accept = STANDARD.encode(sha1.finish());
+    let mut reply = switching("websocket");
+    let headers = reply.headers_mut();
+    if let Ok(accept) = HeaderValue::from_str(&accept) {
+        headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
+    }
+    if let Some(subprotocol) = HeaderValue::from_str(subprotocol).ok().filter(|text| !text.is_empty()) {
+        headers.insert(SEC_WEBSOCKET_PROTOCOL, subprotocol);
+    }
+    Ok(reply)
+}
+
+/// A 101 to `protocol`.
+pub fn switching(protocol: &str) -> Reply {
+    let mut reply = Reply::new(ReplyBody::Empty);
+    *reply.status_mut() = http::StatusCode::SWITCHING_PROTOCOLS;
+    reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
+    if let Ok(protocol) = HeaderValue::from_str(protocol) {
+        reply.headers_mut().insert(UPGRADE, protocol);
+    }
+    reply
+}
+
+/// The client side, after the 101 response.
+pub async fn websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
+    limited_websocket(upgrade, MESSAGE_BYTES_MAX).await
+}
+
+/// Like `websocket`, if only the server sends data.
+pub async fn one_way_websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
+    limited_websocket(upgrade, IGNORED_MESSAGE_BYTES_MAX).await
+}
+
+async fn limited_websocket(upgrade: OnUpgrade, bytes_max: usize) -> Result<Socket, hyper::Error> {
+    let config = WebSocketConfig::default().max_message_size(Some(bytes_max)).max_frame_size(Some(bytes_max));
+    let config = config.read_buffer_size(config.read_buffer_size.min(bytes_max));
+    Ok(WebSocketStream::from_raw_socket(TokioIo::new(upgrade.await?), Role::Server, Some(config)).await)
+}
+
+/// The message that closes a WebSocket properly: Go's clients treat an end without code 1000 as a failure.
+pub fn goodbye() -> Message {
+    Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
+}
+
+/// Sends what is still buffered, and ends the connection. If the client has sent a Close frame, that includes the
+/// response to it (RFC 6455, 5.5.1).
+pub async fn finish(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
+    let Ok(mut socket) = to_client.reunite(from_client) else { return };
+    // The client may have disconnected already.
+    let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
+        let _ = socket.flush().await;
+        socket.get_mut().shutdown().await
+    })
+    .await;
+}
+
+/// Copies bytes in both directions until both sides are closed, one has failed, or the client has left.
+pub async fn splice(client: OnUpgrade, backend: Upgraded) {
+    let Ok(client) = client.await else { return };
+    copy_both_ways(TokioIo::new(client), TokioIo::new(backend), CLOSE_TIMEOUT).await;
+}
+
+/// grace: how long the backend may go on after the client's end. A silent command would keep the session forever.
+async fn copy_both_ways(
+    client: impl AsyncRead + AsyncWrite,
+    mut backend: impl AsyncRead + AsyncWrite + Unpin,
+    grace: Duration,
+) {
+    let (ended, (from_client, to_client)) = (Notify::new(), tokio::io::split(client));
+    let mut client = tokio::io::join(from_client.chain(EndSignal(&ended)), to_client);
+    let abandoned = async {
+        ended.notified().await;
+        tokio::time::sleep(grace).await;
+    };
+    tokio::select! {
+        // Either side may disconnect at any time; the other one then sees a closed connection.
+        _ = copy_bidirectional_with_sizes(&mut client, &mut backend, COPY_BYTES, COPY_BYTES) => {}
+        () = abandoned => {}
+    }
+}
+
+/// An empty reader that reports when it is read.
+struct EndSignal<'a>(&'a Notify);
+
+impl AsyncRead for EndSignal<'_> {
+    fn poll_read(self: Pin<&mut Self>, _: &mut Context<'_>, _: &mut ReadBuf<'_>) -> Poll<std::io::Result<()>> {
+        self.0.notify_one();
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_session_ends_with_its_client_even_if_the_backend_stays() {
+        let ((mut client, near), (far, mut backend)) = (tokio::io::duplex(64), tokio::io::duplex(64));
+        client.write_all(b"last").await.expect("written");
+        drop(client);
+        copy_both_ways(near, far, Duration::ZERO).await;
+        let mut received = String::new();
+        backend.read_to_string(&mut received).await.expect("closed");
+        assert_eq!(received, "last");
+    }
+
+    #[test]
+    fn the_handshake_is_that_of_the_rfc() {
+        let mut headers = HeaderMap::new();
+        assert!(accept_websocket(&headers, "v5.channel.k8s.io").is_err());
+        headers.insert(SEC_WEBSOCKET_KEY, HeaderValue::from_static("dGhlIHNhbXBsZSBub25jZQ=="));
+        headers.insert(CONNECTION, HeaderValue::from_static("keep-alive, Upgrade"));
+        headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
+        let reply = accept_websocket(&headers, "v5.channel.k8s.io").expect("a key");
+        assert_eq!(reply.headers()[SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
+        assert_eq!(wanted(&headers), Some("websocket"));
+        headers.remove(CONNECTION);
+        assert_eq!(wanted(&headers), None);
+    }
+
+    #[test]
+    fn a_token_among_the_subprotocols_is_read_and_then_gone() {
+        let mut headers = HeaderMap::new();
+        assert_eq!(bearer(&headers), None);
+        let offers = "base64url.bearer.authorization.k8s.io.YS5iLmM, base64.binary.k8s.io";
+        headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(offers));
+        assert_eq!(bearer(&headers).as_deref(), Some("a.b.c"));
+        forget_bearer(&mut headers);
+        assert_eq!(subprotocols(&headers), ["base64.binary.k8s.io"]);
+        headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("base64url.bearer.authorization.k8s.io.YQ"));
+        forget_bearer(&mut headers);
+        assert!(!headers.contains_key(SEC_WEBSOCKET_PROTOCOL));
+    }
+}
