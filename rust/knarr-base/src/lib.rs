@@ -31,6 +31,10 @@ pub use rng::{Rng, SeededRng};
 /// A boxed future that can be passed between crates.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
+/// A boxed future that borrows. A large public function returns it, because an `async fn` is compiled again in each
+/// crate that awaits it.
+pub type BorrowedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
 macro_rules! position {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderName, RETRY_AFTER, WARNING};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Version};
 use http_body_util::{BodyExt, Full};
@@ -153,11 +154,18 @@ impl Client {
 
     /// Sends a request and reads the whole response. Errors: there was no response; [`Error`] says whether the request
     /// may have taken effect.
-    pub async fn request(&self, call: &Call) -> Result<Answer, Error> {
-        let late = || {
-            Error::Timeout(format!("{} {}: no response within {} s", call.method, call.path, call.timeout.as_secs()))
-        };
-        tokio::time::timeout(call.timeout, self.persist(call)).await.map_err(|_| late())?
+    pub fn request<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Answer, Error>> {
+        Box::pin(async move {
+            let late = || {
+                Error::Timeout(format!(
+                    "{} {}: no response within {} s",
+                    call.method,
+                    call.path,
+                    call.timeout.as_secs()
+                ))
+            };
+            tokio::time::timeout(call.timeout, self.persist(call)).await.map_err(|_| late())?
+        })
     }
 
     async fn persist(&self, call: &Call) -> Result<Answer, Error> {
@@ -193,43 +201,52 @@ impl Client {
 
     /// A GET whose body is read as it arrives. Errors: as for `request`; Ok(Err(..)) is a response with code 400 or
     /// higher.
-    pub async fn stream(&self, call: &Call) -> Result<Result<Stream, Answer>, Error> {
-        let late = || {
-            Error::Timeout(format!("{} {}: no response within {} s", call.method, call.path, call.timeout.as_secs()))
-        };
-        let sent = tokio::time::timeout(call.timeout, self.send(call)).await.map_err(|_| late())?;
-        let (response, held, _) = sent?;
-        if response.status().as_u16() < 400 {
-            return Ok(Ok(Stream { body: response.into_body(), held, what: call.path.clone() }));
-        }
-        let (code, retry_after) = (response.status().as_u16(), retry_after(&response));
-        let body = response.into_body().collect().await.map_err(|error| unknown(call, &error))?.to_bytes();
-        self.give_back(held);
-        Ok(Err(Answer { code, retry_after, body }))
+    pub fn stream<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Result<Stream, Answer>, Error>> {
+        Box::pin(async move {
+            let late = || {
+                Error::Timeout(format!(
+                    "{} {}: no response within {} s",
+                    call.method,
+                    call.path,
+                    call.timeout.as_secs()
+                ))
+            };
+            let sent = tokio::time::timeout(call.timeout, self.send(call)).await.map_err(|_| late())?;
+            let (response, held, _) = sent?;
+            if response.status().as_u16() < 400 {
+                return Ok(Ok(Stream { body: response.into_body(), held, what: call.path.clone() }));
+            }
+            let (code, retry_after) = (response.status().as_u16(), retry_after(&response));
+            let body = response.into_body().collect().await.map_err(|error| unknown(call, &error))?.to_bytes();
+            self.give_back(held);
+            Ok(Err(Answer { code, retry_after, body }))
+        })
     }
 
     /// Opens a WebSocket to `path` with one of `protocols`, on a separate connection.
-    pub async fn socket(&self, path: &str, protocols: &str) -> Result<Socket, Error> {
-        let (header, _) = self.inner.credentials.header().await?;
-        let pool = &self.inner.pool;
-        let mut failure = None;
-        for server in &pool.servers {
-            match pool.dialer.upgradable(server).await {
-                Ok(sender) => {
-                    let uri = server.uri(path, false)?;
-                    let mut request = Request::builder().uri(uri).header(HOST, server.host_header.clone());
-                    for (name, value) in &self.inner.headers {
-                        request = request.header(name, value);
+    pub fn socket<'a>(&'a self, path: &'a str, protocols: &'a str) -> BoxFuture<'a, Result<Socket, Error>> {
+        Box::pin(async move {
+            let (header, _) = self.inner.credentials.header().await?;
+            let pool = &self.inner.pool;
+            let mut failure = None;
+            for server in &pool.servers {
+                match pool.dialer.upgradable(server).await {
+                    Ok(sender) => {
+                        let uri = server.uri(path, false)?;
+                        let mut request = Request::builder().uri(uri).header(HOST, server.host_header.clone());
+                        for (name, value) in &self.inner.headers {
+                            request = request.header(name, value);
+                        }
+                        if let Some(header) = header {
+                            request = request.header(AUTHORIZATION, header);
+                        }
+                        return Socket::open(sender, request, protocols, path).await;
                     }
-                    if let Some(header) = header {
-                        request = request.header(AUTHORIZATION, header);
-                    }
-                    return Socket::open(sender, request, protocols, path).await;
+                    Err(error) => failure = failure.or(Some(error)),
                 }
-                Err(error) => failure = failure.or(Some(error)),
             }
-        }
-        Err(failure.unwrap_or_else(|| Error::Config("no server is named".to_owned())))
+            Err(failure.unwrap_or_else(|| Error::Config("no server is named".to_owned())))
+        })
     }
 
     /// The head of the response from the first server that accepts the request.

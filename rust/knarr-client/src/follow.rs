@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method};
 use knarr_view::{Feed, Page};
 
@@ -155,31 +156,33 @@ struct State {
 
 impl Client {
     /// Keeps what is behind `feed` up to date, until dropped.
-    pub async fn follow(&self, follow: Follow, feed: Arc<dyn Receiver>, observer: Arc<dyn Observer>) {
-        let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short: 0 };
-        let mut opened = self.opened();
-        loop {
-            opened.mark_unchanged();
-            match self.round(&follow, &*feed, &*observer, &mut state).await {
-                Ok(()) => {}
-                Err(Ended::Expired) => {
-                    state.revision.clear();
-                    pause(&mut state, None).await;
-                }
-                Err(Ended::Unreachable(why)) => {
-                    observer.failed(&why);
-                    // Others of this client may find the server first.
-                    tokio::select! {
-                        () = pause(&mut state, None) => {}
-                        _ = opened.changed() => {}
+    pub fn follow(&self, follow: Follow, feed: Arc<dyn Receiver>, observer: Arc<dyn Observer>) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short: 0 };
+            let mut opened = self.opened();
+            loop {
+                opened.mark_unchanged();
+                match self.round(&follow, &*feed, &*observer, &mut state).await {
+                    Ok(()) => {}
+                    Err(Ended::Expired) => {
+                        state.revision.clear();
+                        pause(&mut state, None).await;
+                    }
+                    Err(Ended::Unreachable(why)) => {
+                        observer.failed(&why);
+                        // Others of this client may find the server first.
+                        tokio::select! {
+                            () = pause(&mut state, None) => {}
+                            _ = opened.changed() => {}
+                        }
+                    }
+                    Err(Ended::Failed { why, retry_after }) => {
+                        observer.failed(&why);
+                        pause(&mut state, retry_after).await;
                     }
                 }
-                Err(Ended::Failed { why, retry_after }) => {
-                    observer.failed(&why);
-                    pause(&mut state, retry_after).await;
-                }
             }
-        }
+        })
     }
 
     async fn round(

@@ -196,22 +196,24 @@ impl Gateway {
 
     /// Serves on `listener` until `stop` becomes true. Run it on a tokio runtime. The owner of the machinery calls its
     /// `tick`.
-    pub async fn serve(
+    pub fn serve(
         self: Arc<Self>,
         listener: std::net::TcpListener,
         tls: Arc<ServerTls>,
         stop: watch::Receiver<bool>,
-    ) -> std::io::Result<()> {
-        let listener = tokio::net::TcpListener::from_std(listener)?;
-        self.machinery.set_webhooks(Arc::new(Caller::new(&self.machinery)));
-        let revocations = self.tokens.revocations.clone();
-        let gateway = self;
-        let handler: listen::Handler = Arc::new(move |peer, request| {
-            let gateway = gateway.clone();
-            Box::pin(async move { gateway.answer(peer, request).await })
-        });
-        listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
-        Ok(())
+    ) -> BoxFuture<std::io::Result<()>> {
+        Box::pin(async move {
+            let listener = tokio::net::TcpListener::from_std(listener)?;
+            self.machinery.set_webhooks(Arc::new(Caller::new(&self.machinery)));
+            let revocations = self.tokens.revocations.clone();
+            let gateway = self;
+            let handler: listen::Handler = Arc::new(move |peer, request| {
+                let gateway = gateway.clone();
+                Box::pin(async move { gateway.answer(peer, request).await })
+            });
+            listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
+            Ok(())
+        })
     }
 
     /// Seconds since the epoch.

@@ -70,21 +70,23 @@ pub struct NodeServer {
 
 impl NodeServer {
     /// Serves until `stop` becomes true. Run it on a tokio runtime.
-    pub async fn serve(
+    pub fn serve(
         self: Arc<Self>,
         listener: std::net::TcpListener,
         tls: Arc<ServerTls>,
         stop: watch::Receiver<bool>,
-    ) -> std::io::Result<()> {
-        let listener = tokio::net::TcpListener::from_std(listener)?;
-        let revocations = self.revocations.clone();
-        let calls = Arc::new(Shares::new(CALLS_MAX, CLIENT_CALLS_MAX));
-        let handler: listen::Handler = Arc::new(move |peer, request| {
-            let (server, calls) = (self.clone(), calls.clone());
-            Box::pin(async move { server.answer(&calls, peer, request).await })
-        });
-        listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
-        Ok(())
+    ) -> BoxFuture<std::io::Result<()>> {
+        Box::pin(async move {
+            let listener = tokio::net::TcpListener::from_std(listener)?;
+            let revocations = self.revocations.clone();
+            let calls = Arc::new(Shares::new(CALLS_MAX, CLIENT_CALLS_MAX));
+            let handler: listen::Handler = Arc::new(move |peer, request| {
+                let (server, calls) = (self.clone(), calls.clone());
+                Box::pin(async move { server.answer(&calls, peer, request).await })
+            });
+            listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
+            Ok(())
+        })
     }
 
     async fn answer(&self, calls: &Shares, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {

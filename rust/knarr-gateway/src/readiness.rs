@@ -13,6 +13,7 @@ use http::header::HOST;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
+use knarr_base::BorrowedFuture;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
@@ -56,12 +57,18 @@ fn parse_member(text: &str) -> Option<(Group, u64)> {
 }
 
 /// Asks several masters at once. None for each that does not respond in time.
-pub async fn ask_all(tls: &Arc<ClientConfig>, masters: &[SocketAddr], limit: Duration) -> Vec<Option<Readiness>> {
-    let ask = async |master: &SocketAddr| {
-        let asked = async { Probe::dial(tls.clone(), *master).await?.ask().await };
-        tokio::time::timeout(limit, asked).await.ok()?
-    };
-    futures_util::future::join_all(masters.iter().map(ask)).await
+pub fn ask_all<'a>(
+    tls: &'a Arc<ClientConfig>,
+    masters: &'a [SocketAddr],
+    limit: Duration,
+) -> BorrowedFuture<'a, Vec<Option<Readiness>>> {
+    Box::pin(async move {
+        let ask = async |master: &SocketAddr| {
+            let asked = async { Probe::dial(tls.clone(), *master).await?.ask().await };
+            tokio::time::timeout(limit, asked).await.ok()?
+        };
+        futures_util::future::join_all(masters.iter().map(ask)).await
+    })
 }
 
 /// A connection for these requests.

@@ -18,7 +18,7 @@ use http::request::Parts;
 use http::{Method, Request, Uri};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use knarr_base::User;
+use knarr_base::{BorrowedFuture, User};
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 use knarr_store::KeySpace;
 
@@ -235,40 +235,42 @@ impl Gateway {
 
     /// A request from this process itself, made as `user`. It skips TLS, HTTP and authentication. `uri`: path and
     /// query. Returns code, content type, headers and body. Errors: 400 for an invalid URI or an endless stream.
-    pub async fn call_in_process(
+    pub fn call_in_process<'a>(
         self: Arc<Self>,
         user: Arc<User>,
-        method: &str,
-        uri: &str,
+        method: &'a str,
+        uri: &'a str,
         headers: HeaderMap,
         body: Bytes,
-    ) -> Result<http::Response<Bytes>, Status> {
-        let bad = |error: &dyn std::fmt::Display| Status::bad_request(format!("{method} {uri}: {error}"));
-        let request = Request::builder().method(method).uri(uri).body(()).map_err(|error| bad(&error))?;
-        let (mut parts, ()) = request.into_parts();
-        parts.headers = headers;
-        let uri = parts.uri.clone();
-        let info = self.request_info(&parts.method, &uri);
-        if info.verb == "watch" {
-            return Err(bad(&"a watch does not end"));
-        }
-        let started = Instant::now();
-        let id = self.request_ids.next();
-        let trail = Arrival::new(self.audit.get(), id.as_bytes(), &parts, &info, None).identified(Some(&user));
-        let mut answer = match self.decide(|| self.permitted(&user, &parts, &info, false, trail.as_deref())).await {
-            Err(status) => reply::status(&status),
-            Ok(user) => {
-                let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
-                audit::within(trail.clone(), self.within_bounds(&call, Upload::memory(body), None)).await
+    ) -> BorrowedFuture<'a, Result<http::Response<Bytes>, Status>> {
+        Box::pin(async move {
+            let bad = |error: &dyn std::fmt::Display| Status::bad_request(format!("{method} {uri}: {error}"));
+            let request = Request::builder().method(method).uri(uri).body(()).map_err(|error| bad(&error))?;
+            let (mut parts, ()) = request.into_parts();
+            parts.headers = headers;
+            let uri = parts.uri.clone();
+            let info = self.request_info(&parts.method, &uri);
+            if info.verb == "watch" {
+                return Err(bad(&"a watch does not end"));
             }
-        };
-        if let Some(trail) = trail {
-            self.audit_response(trail, &user.name, &mut answer).await;
-        }
-        self.count(&parts.method, &info, &answer, started.elapsed());
-        let (head, body) = answer.into_parts();
-        let body = body.collect().await.map_err(|error| bad(&error))?.to_bytes();
-        Ok(http::Response::from_parts(head, body))
+            let started = Instant::now();
+            let id = self.request_ids.next();
+            let trail = Arrival::new(self.audit.get(), id.as_bytes(), &parts, &info, None).identified(Some(&user));
+            let mut answer = match self.decide(|| self.permitted(&user, &parts, &info, false, trail.as_deref())).await {
+                Err(status) => reply::status(&status),
+                Ok(user) => {
+                    let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
+                    audit::within(trail.clone(), self.within_bounds(&call, Upload::memory(body), None)).await
+                }
+            };
+            if let Some(trail) = trail {
+                self.audit_response(trail, &user.name, &mut answer).await;
+            }
+            self.count(&parts.method, &info, &answer, started.elapsed());
+            let (head, body) = answer.into_parts();
+            let body = body.collect().await.map_err(|error| bad(&error))?.to_bytes();
+            Ok(http::Response::from_parts(head, body))
+        })
     }
 
     /// Applies the time limit, which includes the time in queues.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use knarr_base::BorrowedFuture;
 use knarr_dns::{Answer, Index, Transport, Upstreams, answer, joined, relayed, server_failure};
 use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
@@ -74,13 +75,15 @@ impl DnsServer {
     }
 
     /// Listen on an address, for UDP and TCP. Must be called within a tokio runtime.
-    pub async fn listen(&self, address: SocketAddr) -> io::Result<()> {
-        let datagrams = UdpSocket::bind(address).await?;
-        socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
-        let streams = TcpListener::bind(datagrams.local_addr()?).await?;
-        tokio::spawn(stopped(self.stop.subscribe(), serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
-        tokio::spawn(stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
-        Ok(())
+    pub fn listen(&self, address: SocketAddr) -> BorrowedFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let datagrams = UdpSocket::bind(address).await?;
+            socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+            let streams = TcpListener::bind(datagrams.local_addr()?).await?;
+            tokio::spawn(stopped(self.stop.subscribe(), serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
+            tokio::spawn(stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
+            Ok(())
+        })
     }
 
     /// Set the upstream servers for names outside the zone.

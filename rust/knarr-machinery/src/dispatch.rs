@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use knarr_base::BoxFuture;
+use knarr_base::{BorrowedFuture, BoxFuture};
 
 use crate::counters;
 use crate::encode::answer;
@@ -31,22 +31,24 @@ impl Machinery {
     }
 
     /// The same for callers in this process, who inspect a refusal themselves.
-    pub async fn ask(&self, request: Request) -> Result<Response, Status> {
-        let seen = self.revision();
-        let mut answered = self.route(&request).await;
-        // The transaction checks an accepted write, whatever this member knew. It does not check a refused one, so the
-        // refusal must be based on current state. Reads ensure that before they read.
-        if let Err(refused) = &answered
-            && request.verb.mutates()
-            && (400..500).contains(&refused.code)
-        {
-            match self.moved_since(seen).await {
-                Ok(false) => {}
-                Ok(true) => answered = self.route(&request).await,
-                Err(unknown) => answered = Err(unknown),
+    pub fn ask(&self, request: Request) -> BorrowedFuture<'_, Result<Response, Status>> {
+        Box::pin(async move {
+            let seen = self.revision();
+            let mut answered = self.route(&request).await;
+            // The transaction checks an accepted write, whatever this member knew. It does not check a refused one, so the
+            // refusal must be based on current state. Reads ensure that before they read.
+            if let Err(refused) = &answered
+                && request.verb.mutates()
+                && (400..500).contains(&refused.code)
+            {
+                match self.moved_since(seen).await {
+                    Ok(false) => {}
+                    Ok(true) => answered = self.route(&request).await,
+                    Err(unknown) => answered = Err(unknown),
+                }
             }
-        }
-        answered
+            answered
+        })
     }
 
     async fn route(&self, request: &Request) -> Result<Response, Status> {

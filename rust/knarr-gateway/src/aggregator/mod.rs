@@ -21,7 +21,7 @@ use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Request};
 use http_body_util::{BodyExt, Limited};
 use knarr_authz::MASTERS;
-use knarr_base::{Revision, User};
+use knarr_base::{BorrowedFuture, Revision, User};
 use knarr_machinery::Machinery;
 use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
 use knarr_value::stored;
@@ -106,29 +106,39 @@ impl Aggregator {
 
     /// Gets a document from the server of a group version, available or not, as the aggregator's own user.
     /// verify: whether to check the server's certificate. Errors: why there is no response.
-    pub async fn fetch(
-        &self,
-        machinery: &Machinery,
-        (group, version): (&str, &str),
-        (path, accept): (&str, &str),
+    pub fn fetch<'a>(
+        &'a self,
+        machinery: &'a Machinery,
+        (group, version): (&'a str, &'a str),
+        (path, accept): (&'a str, &'a str),
         verify: bool,
         timeout: Duration,
-    ) -> Result<Document, String> {
-        let backend = self.find(group, version).ok_or_else(|| format!("no APIService for {group}/{version}"))?;
-        let user = User { name: OWN_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
-        let mut headers = HeaderMap::new();
-        headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
-        identity::identify(&mut headers, &user).map_err(|status| status.message)?;
-        let mut request = Request::get(path).body(Upload::memory(Bytes::new())).map_err(|error| error.to_string())?;
-        *request.headers_mut() = headers;
-        let exchange = async {
-            let certificate = self.certificate.load_full();
-            let (head, body) = backend.send(machinery, certificate, request, verify).await?.into_parts();
-            let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
-            let content_type = head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-            Ok(Document { code: head.status.as_u16(), content_type: content_type.to_owned(), body: body.to_bytes() })
-        };
-        tokio::time::timeout(timeout, exchange).await.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+    ) -> BorrowedFuture<'a, Result<Document, String>> {
+        Box::pin(async move {
+            let backend = self.find(group, version).ok_or_else(|| format!("no APIService for {group}/{version}"))?;
+            let user = User { name: OWN_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
+            let mut headers = HeaderMap::new();
+            headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
+            identity::identify(&mut headers, &user).map_err(|status| status.message)?;
+            let mut request =
+                Request::get(path).body(Upload::memory(Bytes::new())).map_err(|error| error.to_string())?;
+            *request.headers_mut() = headers;
+            let exchange = async {
+                let certificate = self.certificate.load_full();
+                let (head, body) = backend.send(machinery, certificate, request, verify).await?.into_parts();
+                let body = Limited::new(body, DOCUMENT_BYTES_MAX).collect().await.map_err(|error| error.to_string())?;
+                let content_type =
+                    head.headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+                Ok(Document {
+                    code: head.status.as_u16(),
+                    content_type: content_type.to_owned(),
+                    body: body.to_bytes(),
+                })
+            };
+            tokio::time::timeout(timeout, exchange)
+                .await
+                .unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
+        })
     }
 }
 

@@ -7,7 +7,7 @@
 
 use knarr_admission::matching::is_exempt;
 use knarr_admission::{self as admission, Admitted, Attributes, Cluster, Equivalent, Refused, Webhook};
-use knarr_base::User;
+use knarr_base::{BorrowedFuture, User};
 use knarr_schema::admission::Operation;
 use knarr_schema::doc::ScaleDoc;
 use knarr_schema::patch::json_patch;
@@ -312,20 +312,22 @@ impl Machinery {
 
     /// Asks all webhooks about something that is not stored as such: a deletion, a stream to a pod, an eviction. The object
     /// has apiVersion and kind. Returns warnings for the client.
-    pub async fn review(
-        &self,
-        subject: &Subject<'_>,
-        object: &mut Option<Value>,
-        old: Option<&Value>,
-    ) -> Result<Vec<String>, Status> {
-        let mut rounds = Rounds::default();
-        let mut warnings = Vec::new();
-        let changed = self.round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
-        changed.map_err(|status| status.with_warnings(&warnings))?;
-        let checked = self.check(subject, object.as_ref(), old).await;
-        let more = checked.map_err(|status| status.with_warnings(&warnings))?;
-        warnings.extend(more);
-        Ok(warnings)
+    pub fn review<'a>(
+        &'a self,
+        subject: &'a Subject<'_>,
+        object: &'a mut Option<Value>,
+        old: Option<&'a Value>,
+    ) -> BorrowedFuture<'a, Result<Vec<String>, Status>> {
+        Box::pin(async move {
+            let mut rounds = Rounds::default();
+            let mut warnings = Vec::new();
+            let changed = self.round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
+            changed.map_err(|status| status.with_warnings(&warnings))?;
+            let checked = self.check(subject, object.as_ref(), old).await;
+            let more = checked.map_err(|status| status.with_warnings(&warnings))?;
+            warnings.extend(more);
+            Ok(warnings)
+        })
     }
 
     async fn check(
