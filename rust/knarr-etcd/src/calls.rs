@@ -11,8 +11,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Request, Status};
 
-use crate::api::kv_client::KvClient;
-use crate::api::{CompactionRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+use crate::api::{Client, CompactionRequest, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 
 /// A member that takes longer for a read is overloaded or cut off.
 const READ: Duration = Duration::from_millis(1500);
@@ -106,11 +105,6 @@ pub fn led<T>(message: T) -> Request<T> {
     request
 }
 
-/// A client without limits on the size of messages: a page of objects is large.
-pub fn kv(channel: Channel) -> KvClient<Channel> {
-    KvClient::new(channel).max_decoding_message_size(usize::MAX).max_encoding_message_size(usize::MAX)
-}
-
 impl Calls {
     pub fn new(members: Vec<(String, Channel)>) -> Self {
         Self { members, at: AtomicUsize::new(0) }
@@ -198,7 +192,7 @@ impl Calls {
     pub async fn range(&self, limit: Duration, request: RangeRequest) -> Result<RangeResponse, Failure> {
         let call = |channel: Channel| {
             let request = led(request.clone());
-            async move { Ok(kv(channel).range(request).await?.into_inner()) }
+            async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
         };
         self.read(limit, call).await
     }
@@ -206,14 +200,14 @@ impl Calls {
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Failure> {
         let call = |channel: Channel| {
             let request = led(request.clone());
-            async move { Ok(kv(channel).txn(request).await?.into_inner()) }
+            async move { Ok(Client::new(channel).txn(request).await?.into_inner()) }
         };
         self.write(call).await
     }
 
     pub async fn compact(&self, limit: Duration, revision: Revision) -> Result<(), Failure> {
         let request = CompactionRequest { revision: revision.0.cast_signed() };
-        let call = |channel: Channel| async move { kv(channel).compact(request).await.map(|_| ()) };
+        let call = |channel: Channel| async move { Client::new(channel).compact(request).await.map(|_| ()) };
         match self.read(limit, call).await {
             // somebody else was faster
             Err(Failure::Refused(status)) if matches!(refusal(&status), StoreError::Compacted { .. }) => Ok(()),

@@ -8,9 +8,8 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use crate::api::compare::{CompareTarget, TargetUnion};
-use crate::api::maintenance_client::MaintenanceClient;
 use crate::api::request_op::Request;
-use crate::api::{Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
+use crate::api::{Client, Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
 use crate::calls::{Calls, Failure, is_denied};
 use crate::connect::{ConnectError, Options, innermost};
 use crate::layout::Layout;
@@ -76,7 +75,7 @@ async fn greet(calls: &Calls) -> Result<(), ConnectError> {
     let mut first = None;
     let mut answered = false;
     for (at, (address, channel)) in calls.members().iter().enumerate() {
-        let mut client = MaintenanceClient::new(channel.clone());
+        let mut client = Client::new(channel.clone());
         let status = match timeout(ANSWER, client.status(StatusRequest {})).await {
             Ok(Ok(status)) => status.into_inner(),
             // Only releases from 3.5.28 on reserve this call for the role `root` (etcd #21663), and they are new enough.

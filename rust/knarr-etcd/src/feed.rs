@@ -12,10 +12,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::api::event::EventType;
-use crate::api::watch_client::WatchClient;
 use crate::api::watch_request::RequestUnion;
 use crate::api::{
-    Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest, WatchResponse,
+    Client, Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest,
+    WatchResponse,
 };
 use crate::calls::{Calls, Failure, led};
 use crate::layout::Place;
@@ -71,7 +71,7 @@ async fn watch(calls: &Calls, (key, range_end): (Bytes, Bytes), from: Revision) 
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let _ = requests.send(create).await; // the receiver is below
-    let mut client = WatchClient::new(calls.current().1).max_decoding_message_size(usize::MAX);
+    let mut client = Client::new(calls.current().1);
     let stream = client.watch(led(ReceiverStream::new(outgoing))).await?.into_inner();
     Ok((requests, stream))
 }

@@ -25,9 +25,10 @@ use tokio::time::{Instant, sleep};
 use tonic::transport::Channel;
 
 use crate::api::compare::{CompareTarget, TargetUnion};
-use crate::api::lease_client::LeaseClient;
 use crate::api::request_op::Request;
-use crate::api::{Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::api::{
+    Client, Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use crate::calls::Failure;
 use crate::enter::marker;
 use crate::shared::Shared;
@@ -115,7 +116,7 @@ impl Shared {
             self.revoke(before.lease).await;
         }
         let request = LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 };
-        let call = |channel: Channel| async move { LeaseClient::new(channel).lease_grant(request).await };
+        let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
         let lease = self.calls.write(call).await?.into_inner().id;
         let value = marker(&self.options.address, self.options.level);
         let request = TxnRequest { success: vec![put(key, value, lease)], ..TxnRequest::default() };
@@ -135,7 +136,7 @@ impl Shared {
 
     async fn revoke(&self, id: i64) {
         let request = LeaseRevokeRequest { id };
-        let call = |channel: Channel| async move { LeaseClient::new(channel).lease_revoke(request).await };
+        let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
         let _ = self.calls.write(call).await; // otherwise it ends by itself
     }
 

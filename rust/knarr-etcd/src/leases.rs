@@ -7,9 +7,9 @@ use knarr_base::limits::LEASE_SECONDS_MAX;
 use knarr_store::{KeySpace, Lease, StoreError};
 use tonic::transport::Channel;
 
-use crate::api::lease_client::LeaseClient;
 use crate::api::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest, LeaseTimeToLiveRequest,
+    Client, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseRevokeRequest,
+    LeaseTimeToLiveRequest,
 };
 use crate::calls::Failure;
 use crate::layout::Place;
@@ -37,13 +37,13 @@ impl Shared {
             return Err(StoreError::LeaseExists { lease }); // etcd would choose a number
         }
         let request = LeaseGrantRequest { ttl: seconds, id };
-        let call = |channel: Channel| async move { LeaseClient::new(channel).lease_grant(request).await };
+        let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
         self.calls.write(call).await.map(|_| ()).map_err(|failure| about(lease, failure))
     }
 
     pub async fn lease_revoke(&self, lease: u64) -> Result<(), StoreError> {
         let request = LeaseRevokeRequest { id: lease.cast_signed() };
-        let call = |channel: Channel| async move { LeaseClient::new(channel).lease_revoke(request).await };
+        let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
         let answer = self.calls.write(call).await.map_err(|failure| about(lease, failure))?;
         let revision = crate::txn::revision_of(answer.get_ref().header.as_ref());
         self.wanted(revision);
@@ -58,7 +58,7 @@ impl Shared {
         let request = LeaseKeepAliveRequest { id: lease.cast_signed() };
         let call = |channel: Channel| async move {
             let once = tokio_stream::once(request);
-            LeaseClient::new(channel).lease_keep_alive(once).await?.into_inner().message().await
+            Client::new(channel).lease_keep_alive(once).await?.into_inner().message().await
         };
         let answer = self.calls.read(ANSWER, call).await.map_err(|failure| about(lease, failure))?;
         match answer {
@@ -70,7 +70,7 @@ impl Shared {
     /// A lease with its keys, and its remaining seconds.
     pub async fn lease(&self, lease: u64) -> Result<(Lease, u64), StoreError> {
         let request = LeaseTimeToLiveRequest { id: lease.cast_signed(), keys: true };
-        let call = |channel: Channel| async move { LeaseClient::new(channel).lease_time_to_live(request).await };
+        let call = |channel: Channel| async move { Client::new(channel).lease_time_to_live(request).await };
         let answer = self.calls.read(ANSWER, call).await.map_err(|failure| about(lease, failure))?.into_inner();
         if answer.ttl < 0 {
             return Err(StoreError::LeaseNotFound { lease });

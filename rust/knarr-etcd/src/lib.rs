@@ -11,11 +11,7 @@
 //! [`EtcdStore`]. `layout.rs` shows the keys in etcd, `feed.rs` how the state in memory is kept up to date, `txn.rs` how
 //! a transaction is translated, `lead.rs` how the masters agree on a leader, and `sole.rs` when a read need not ask etcd.
 
-/// Generated from proto/etcd.proto, for the crates `prost` and `tonic_prost`.
-#[allow(clippy::all, missing_docs, rust_2018_idioms)]
-mod api {
-    tonic::include_proto!("etcdserverpb");
-}
+mod api;
 mod calls;
 mod connect;
 mod copy;

@@ -5,8 +5,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use crate::api::StatusRequest;
-use crate::api::maintenance_client::MaintenanceClient;
+use crate::api::{Client, StatusRequest};
 use crate::calls::{Calls, is_denied, led};
 
 /// A member that needs longer is reported as not responding.
@@ -41,7 +40,7 @@ pub async fn list(calls: &Calls) -> Vec<Member> {
 }
 
 async fn ask(address: String, channel: Channel) -> Member {
-    let mut client = MaintenanceClient::new(channel);
+    let mut client = Client::new(channel);
     match timeout(ANSWER, client.status(StatusRequest {})).await {
         Ok(Ok(status)) => {
             let status = status.into_inner();

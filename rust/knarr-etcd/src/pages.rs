@@ -7,8 +7,8 @@ use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
 
-use crate::api::{RangeRequest, RangeResponse};
-use crate::calls::{Calls, Failure, kv, led};
+use crate::api::{Client, RangeRequest, RangeResponse};
+use crate::calls::{Calls, Failure, led};
 
 /// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
 const KEYS_MAX: i64 = 5_000;
@@ -33,7 +33,7 @@ impl Pages {
             let (started, limit) = (Instant::now(), self.keys);
             let call = |channel: Channel| {
                 let request = led(RangeRequest { limit, ..range.clone() });
-                async move { Ok(kv(channel).range(request).await?.into_inner()) }
+                async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
             };
             match calls.read_within(self.timeout, self.timeout, call).await {
                 Ok(page) => {
