@@ -100,7 +100,7 @@ def test_the_stub_is_what_the_core_is() -> None:
 def test_the_stub_names_every_class_that_the_bindings_have() -> None:
     """Compare with the sources, so that a missing class is found even if an older core is built."""
     stub = (PACKAGE / "_core.pyi").read_text()
-    for path in (ROOT / "rust" / "knarr-py" / "src").glob("*.rs"):
+    for path in (ROOT / "rust" / "knarr-py" / "src").rglob("*.rs"):
         text = path.read_text()
         for attributes, name in re.findall(r"#\[pyclass\(([^)]*)\)\]\s+(?:pub(?:\(crate\))? )?struct (\w+)", text):
             renamed = re.search(r'name = "(\w+)"', attributes)

@@ -10,7 +10,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::client::{On, Outcome, Transport, duration, header, perform};
+use crate::client::transport::{On, Outcome, Transport, duration, header, perform};
 use crate::runtime::runtime;
 
 /// The maximum rate in requests per second.

@@ -12,9 +12,9 @@ use pyo3::exceptions::{PyOSError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::records::conditional;
 use crate::runtime::runtime;
-use crate::store::Store;
+use crate::storage::records::conditional;
+use crate::storage::store::Store;
 
 const SPACE: KeySpace = KeySpace::Cluster;
 const RECORDS: &str = "knarr/encryption/";

@@ -12,7 +12,7 @@ use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString};
 
-use crate::codec::{from_python, raise_too_deep};
+use crate::values::codec::{from_python, raise_too_deep};
 
 /// The timeout of one request.
 const TIMEOUT: Duration = Duration::from_secs(60);

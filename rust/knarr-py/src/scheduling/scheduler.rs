@@ -13,10 +13,10 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-use crate::client::Transport;
-use crate::gateway::Gateway;
+use crate::client::transport::Transport;
 use crate::runtime::runtime;
-use crate::snapshot::wrong;
+use crate::scheduling::snapshot::wrong;
+use crate::server::gateway::Gateway;
 
 /// Scheduler(gateway, configuration): schedules until `stop`. The kinds Pod, Node and Event must have been added.
 #[pyclass(frozen, module = "knarr._core")]

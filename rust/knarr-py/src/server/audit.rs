@@ -9,8 +9,8 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::gateway::Gateway;
-use crate::machinery::PyMachinery;
+use crate::server::gateway::Gateway;
+use crate::server::machinery::PyMachinery;
 
 /// AuditQueue(name, bytes_max): the events that wait for one backend.
 #[pyclass(frozen, module = "knarr._core")]

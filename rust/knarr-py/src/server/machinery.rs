@@ -27,9 +27,9 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyTuple};
 use tokio::sync::oneshot;
 
-use crate::codec::{from_python, to_python};
 use crate::runtime::start_thread;
-use crate::store::Store;
+use crate::storage::store::Store;
+use crate::values::codec::{from_python, to_python};
 
 /// Maximum number of hook calls per acquisition of the GIL, so that other threads do not wait longer than these take.
 const HOOK_BATCH_MAX: usize = 256;

@@ -17,8 +17,8 @@ use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use tokio::sync::{oneshot, watch};
 
-use crate::gateway::{PyColdRequest, describe};
 use crate::runtime::runtime;
+use crate::server::gateway::{PyColdRequest, describe};
 
 type Answer = oneshot::Sender<Result<NodeReply, String>>;
 

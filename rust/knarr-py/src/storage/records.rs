@@ -12,7 +12,7 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
 use crate::runtime::runtime;
-use crate::store::Store;
+use crate::storage::store::Store;
 
 const SPACE: KeySpace = KeySpace::Cluster;
 /// The interval in which a waiting watcher checks for signals to the interpreter.

@@ -18,11 +18,11 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyList, PyType};
 use tokio::task::AbortHandle;
 
-use crate::codec::{from_python, to_python_as, types};
-use crate::completions::{Completions, Item, Queue};
-use crate::plan;
+use crate::client::completions::{Completions, Item, Queue};
+use crate::client::plan;
+use crate::client::view::View;
 use crate::runtime::runtime;
-use crate::view::View;
+use crate::values::codec::{from_python, to_python_as, types};
 
 /// The interval in which a blocking call checks whether the user has pressed Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);

@@ -8,10 +8,10 @@ use knarr_store::{Bounds, KeySpace};
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 
-use crate::machinery::PyMachinery;
-use crate::records::conditional;
 use crate::runtime::runtime;
-use crate::store::Store;
+use crate::server::machinery::PyMachinery;
+use crate::storage::records::conditional;
+use crate::storage::store::Store;
 
 /// One record for each master, by its name.
 const RECORDS: &str = "knarr/quota/";

@@ -8,8 +8,8 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::sync::watch;
 
-use crate::gateway::Gateway;
 use crate::runtime::runtime;
+use crate::server::gateway::Gateway;
 
 /// Like kube-aggregator's limit for discovery.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);

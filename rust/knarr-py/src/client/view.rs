@@ -15,7 +15,7 @@ use pyo3::types::{PyBool, PyDict, PyFloat, PyList, PyString, PyTuple, PyType};
 use knarr_value::json;
 use knarr_view::scan::{Cursor, text_of, unescape};
 
-use crate::codec::from_python;
+use crate::values::codec::from_python;
 
 create_exception!(
     _core,

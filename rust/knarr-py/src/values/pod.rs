@@ -6,7 +6,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyDict;
 
-use crate::codec::from_python;
+use crate::values::codec::from_python;
 
 /// Placement(spec): the restrictions of a PodSpec on its nodes.
 #[pyclass(name = "Placement", module = "knarr._core", frozen)]

@@ -6,8 +6,8 @@ use knarr_io::SystemClock;
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-use crate::machinery::PyMachinery;
 use crate::runtime::runtime;
+use crate::server::machinery::PyMachinery;
 
 /// Move time forward for everything in this process, then do what is now due in this machinery.
 #[pyfunction]

@@ -26,10 +26,10 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::sync::watch;
 
-use crate::machinery::PyMachinery;
-use crate::routes::{Handlers, PyRoute};
 use crate::runtime::runtime;
-use crate::user::{PyUser, user_of};
+use crate::server::machinery::PyMachinery;
+use crate::server::routes::{Handlers, PyRoute};
+use crate::server::user::{PyUser, user_of};
 
 /// A request for a cold route or a node's path.
 #[pyclass(frozen, module = "knarr._core", name = "ColdRequest")]

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use pyo3::prelude::*;
 use tokio::sync::oneshot;
 
-use crate::gateway::{PyColdRequest, describe};
-use crate::response_stream::ResponseStream;
 use crate::runtime::start_thread;
+use crate::server::gateway::{PyColdRequest, describe};
+use crate::server::response_stream::ResponseStream;
 
 /// Those of the shares, and some for the requests that handlers send to their own server.
 const COLD_THREADS: usize = ThreadShares::THREADS as usize + 16;

@@ -7,7 +7,7 @@ use knarr_value::{LabelSelector, duration, formats};
 use pyo3::exceptions::{PyIndexError, PyKeyError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 
-use crate::codec::{from_python, kind_of, to_python, types};
+use crate::values::codec::{from_python, kind_of, to_python, types};
 
 fn invalid(error: impl std::fmt::Display) -> PyErr {
     PyValueError::new_err(error.to_string())

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 
-use crate::view::{View, raise};
+use crate::client::view::{View, raise};
 
 /// See rust/knarr-view/src/ownership.rs.
 #[pyclass(frozen, module = "knarr._core")]

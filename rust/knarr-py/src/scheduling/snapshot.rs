@@ -13,7 +13,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 
-use crate::codec::{from_python, types};
+use crate::values::codec::{from_python, types};
 
 /// Objects that are converted before the GIL is released to read them.
 const CHUNK: usize = 1024;

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 
-use crate::client::{Outcome, Shapes};
+use crate::client::transport::{Outcome, Shapes};
 
 /// One thing to tell.
 pub enum Item {

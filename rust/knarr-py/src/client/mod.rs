@@ -1,0 +1,8 @@
+//! The API client, and the caches and load generators that use it.
+
+pub(crate) mod completions;
+pub(crate) mod hollow;
+pub(crate) mod ownership;
+pub(crate) mod plan;
+pub(crate) mod transport;
+pub(crate) mod view;

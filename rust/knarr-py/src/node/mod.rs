@@ -1,0 +1,9 @@
+//! The parts of a node's agent.
+
+pub(crate) mod dns;
+pub(crate) mod forwarder;
+pub(crate) mod log_export;
+pub(crate) mod logs;
+pub(crate) mod pause;
+pub(crate) mod server;
+pub(crate) mod spdy;

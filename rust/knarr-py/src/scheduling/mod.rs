@@ -1,0 +1,4 @@
+//! The scheduler, as a thread and as a library.
+
+pub(crate) mod scheduler;
+pub(crate) mod snapshot;

@@ -1,0 +1,5 @@
+//! The store and its direct users.
+
+pub(crate) mod encryption;
+pub(crate) mod records;
+pub(crate) mod store;

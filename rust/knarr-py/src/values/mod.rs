@@ -1,0 +1,6 @@
+//! Pure functions on API objects and their encodings.
+
+pub(crate) mod codec;
+pub(crate) mod cron;
+pub(crate) mod formats;
+pub(crate) mod pod;
