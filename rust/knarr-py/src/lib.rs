@@ -5,6 +5,7 @@ use mimalloc::MiMalloc;
 use pyo3::prelude::*;
 
 mod client;
+mod errors;
 mod metrics;
 mod node;
 mod runtime;

@@ -2,7 +2,7 @@
 
 use pyo3::prelude::*;
 
-fn text(write: fn(&mut String)) -> String {
+fn render(write: fn(&mut String)) -> String {
     let mut out = String::new();
     write(&mut out);
     out
@@ -11,19 +11,19 @@ fn text(write: fn(&mut String)) -> String {
 /// CPU time, memory and start time.
 #[pyfunction]
 fn process_metrics() -> String {
-    text(knarr_metrics::process)
+    render(knarr_metrics::process)
 }
 
-/// The requests of all clients.
+/// Return the request metrics of this process's API clients.
 #[pyfunction]
 fn client_metrics() -> String {
-    text(knarr_client::write_metrics)
+    render(knarr_client::write_metrics)
 }
 
-/// The syncs of the logs of all stores.
+/// Return the fsync metrics of this process's stores.
 #[pyfunction]
 fn fsync_metrics() -> String {
-    text(knarr_io::write_fsync_metrics)
+    render(knarr_io::write_fsync_metrics)
 }
 
 /// When the first certificate in a PEM text expires, in seconds since 1970; None if it is damaged.

@@ -11,21 +11,21 @@ use pyo3::exceptions::PyOSError;
 use tokio::runtime::{Builder, Runtime};
 
 /// More than two threads only compete on small machines; on large ones, use one for every second core.
-fn workers() -> usize {
+fn worker_count() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16))
 }
 
 /// The runtime of one process. A forked child inherits it without its threads, so it appends its own to the chain. The
 /// inherited one is never dropped, because it shares its descriptors with the parent.
-struct Generation {
+struct ProcessRuntime {
     process: u32,
     runtime: Runtime,
-    child: OnceLock<Box<Generation>>,
+    child: OnceLock<Box<ProcessRuntime>>,
 }
 
 /// The runtime, created at the first use in each process. Raises OSError if its threads cannot be started.
 pub(crate) fn runtime() -> PyResult<&'static Runtime> {
-    static FIRST: OnceLock<Box<Generation>> = OnceLock::new();
+    static FIRST: OnceLock<Box<ProcessRuntime>> = OnceLock::new();
     let (process, mut slot) = (std::process::id(), &FIRST);
     while let Some(generation) = slot.get() {
         if generation.process == process && generation.child.get().is_none() {
@@ -34,12 +34,12 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
         slot = &generation.child;
     }
     let runtime = Builder::new_multi_thread()
-        .worker_threads(workers())
+        .worker_threads(worker_count())
         .thread_name("knarr-io")
         .enable_all()
         .build()
         .map_err(|cause| PyOSError::new_err(format!("cannot start the I/O threads: {cause}")))?;
-    Ok(&slot.get_or_init(|| Box::new(Generation { process, runtime, child: OnceLock::new() })).runtime)
+    Ok(&slot.get_or_init(|| Box::new(ProcessRuntime { process, runtime, child: OnceLock::new() })).runtime)
 }
 
 /// The pause of a thread after a panic, so that repeated panics do not fill the log.
@@ -49,7 +49,7 @@ const PANIC_PAUSE: Duration = Duration::from_secs(1);
 /// work is lost.
 pub(crate) fn start_thread(name: &'static str, work: impl FnMut() + Send + 'static) -> std::io::Result<()> {
     let tell = move |why: &str| {
-        eprintln!("{name}: panicked, restarting: {why}");
+        tracing::error!(thread = name, error = why, "thread panicked, restarting");
         thread::sleep(PANIC_PAUSE);
     };
     thread::Builder::new().name(name.to_owned()).spawn(move || restarting(work, tell)).map(drop)

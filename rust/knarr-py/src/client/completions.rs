@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 
-use crate::client::transport::{Outcome, Shapes};
+/// Creates the result of a call on the loop's thread.
+type MakeResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
-/// One thing to tell.
+/// An entry of the queue: the result of a call, or an informer's notification.
 pub enum Item {
-    Done { future: Py<PyAny>, outcome: Box<Outcome>, shapes: Arc<Shapes> },
-    Told { told: Arc<Py<PyAny>>, what: &'static str, why: Box<str>, owed: Option<Arc<AtomicBool>> },
+    Result { future: Py<PyAny>, make_result: MakeResult },
+    Notification { callback: Arc<Py<PyAny>>, event: &'static str, reason: Box<str>, pending: Option<Arc<AtomicBool>> },
 }
 
 pub struct Queue {
@@ -54,7 +55,7 @@ impl Queue {
     fn signal(&self, set: bool) {
         let mut counter = 1_u64;
         let at = std::ptr::from_mut(&mut counter).cast();
-        // SAFETY: an eventfd takes and gives exactly eight bytes, which `counter` has. A full or an empty counter is no failure.
+        // SAFETY: an eventfd transfers eight bytes, the size of `counter`. A full or empty counter is harmless.
         #[allow(unsafe_code)]
         unsafe {
             if set {
@@ -90,22 +91,22 @@ impl Completions {
         let items = std::mem::take(&mut *self.queue.items.lock());
         for item in items {
             match item {
-                Item::Done { future, outcome, shapes } => {
+                Item::Result { future, make_result } => {
                     let future = future.bind(py);
                     if future.call_method0(pyo3::intern!(py, "done"))?.is_truthy()? {
                         continue;
                     }
-                    match outcome.into_python(py, &shapes) {
+                    match make_result(py) {
                         Ok(value) => future.call_method1(pyo3::intern!(py, "set_result"), (value,))?,
                         Err(error) => future.call_method1(pyo3::intern!(py, "set_exception"), (error,))?,
                     };
                 }
-                Item::Told { told, what, why, owed } => {
-                    if let Some(owed) = owed {
-                        owed.store(false, Ordering::Release); // later changes trigger another notification
+                Item::Notification { callback, event, reason, pending } => {
+                    if let Some(pending) = pending {
+                        pending.store(false, Ordering::Release); // A later change sends another notification.
                     }
-                    if let Err(error) = told.bind(py).call1((what, &*why)) {
-                        error.write_unraisable(py, Some(told.bind(py)));
+                    if let Err(error) = callback.bind(py).call1((event, &*reason)) {
+                        error.write_unraisable(py, Some(callback.bind(py)));
                     }
                 }
             }

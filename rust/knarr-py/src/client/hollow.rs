@@ -10,17 +10,18 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::client::transport::{On, Outcome, Transport, duration, header, perform};
+use crate::client::transport::{Outcome, Transport, Waiter, parse_header, run_call, to_duration};
+use crate::errors::value_error;
 use crate::runtime::runtime;
 
-/// The maximum rate in requests per second.
+/// The allowed rates, in requests per second.
 const RATES: std::ops::RangeInclusive<f64> = 1e-3..=1e6;
 
-/// number, whether it is the deletion of a created object, seconds since it began, its duration in seconds, revision or
-/// 0, and for a failure its code (0: no response) and body
-type Told<'py> = (u32, bool, f64, f64, u64, Option<(u16, Bound<'py, PyBytes>)>);
+/// A [`Sample`] for Python: (number, is_deletion, age_seconds, duration_seconds, revision, failure). A failure is
+/// (code, body), with code 0 if there was no response.
+type SampleRow<'py> = (u32, bool, f64, f64, u64, Option<(u16, Bound<'py, PyBytes>)>);
 
-fn told(py: Python<'_>, samples: Vec<Sample>) -> Vec<Told<'_>> {
+fn to_rows(py: Python<'_>, samples: Vec<Sample>) -> Vec<SampleRow<'_>> {
     let now = Instant::now();
     let tell = |sample: Sample| {
         let age = now.saturating_duration_since(sample.began).as_secs_f64();
@@ -33,18 +34,18 @@ fn told(py: Python<'_>, samples: Vec<Sample>) -> Vec<Told<'_>> {
     samples.into_iter().map(tell).collect()
 }
 
-fn templates(texts: &[String]) -> PyResult<Vec<Template>> {
+fn parse_templates(texts: &[String]) -> PyResult<Vec<Template>> {
     if texts.is_empty() {
         return Err(PyValueError::new_err("no path is given"));
     }
     Ok(texts.iter().map(|text| Template::new(text)).collect())
 }
 
-fn checked(rate: f64) -> PyResult<f64> {
+fn check_rate(rate: f64) -> PyResult<f64> {
     if RATES.contains(&rate) { Ok(rate) } else { Err(PyValueError::new_err(format!("{rate} is not a valid rate"))) }
 }
 
-/// Hollow nodes.
+/// Simulated nodes, which run no containers.
 #[pyclass(frozen, module = "knarr._core")]
 struct HollowNodes {
     nodes: Nodes,
@@ -69,8 +70,8 @@ impl HollowNodes {
         let plan = Plan {
             name: Template::new(name),
             labels,
-            renewal: duration(renewal)?.max(Duration::from_millis(100)),
-            pod_start: duration(pod_start)?,
+            renewal: to_duration(renewal)?.max(Duration::from_millis(100)),
+            pod_start: to_duration(pod_start)?,
             watches: watches.iter().map(|path| Template::new(path)).collect(),
             connections,
             listed,
@@ -81,10 +82,10 @@ impl HollowNodes {
         Ok(Self { nodes, transport: transport.unbind() })
     }
 
-    /// Register `count` nodes, starting with a number. node: the object, in JSON.
-    fn add(&self, py: Python<'_>, on: On<'_>, node: &str, first: u32, count: u32) -> PyResult<Py<PyAny>> {
+    /// Register `count` nodes, numbered from `first`. `node` is the template, in JSON.
+    fn add(&self, py: Python<'_>, on: Waiter<'_>, node: &str, first: u32, count: u32) -> PyResult<Py<PyAny>> {
         let work = self.nodes.add(Template::new(node), first, count);
-        perform(py, on, &self.transport.get().shapes, async move {
+        run_call(py, on, &self.transport.get().factories, async move {
             match work.await {
                 Ok(()) => Outcome::Nothing,
                 Err(Failure { code: 0, body }) => {
@@ -96,9 +97,9 @@ impl HollowNodes {
     }
 
     /// Renew all Leases now.
-    fn renew(&self, py: Python<'_>, on: On<'_>) -> PyResult<Py<PyAny>> {
+    fn renew(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
         let work = self.nodes.renew();
-        perform(py, on, &self.transport.get().shapes, async move {
+        run_call(py, on, &self.transport.get().factories, async move {
             work.await;
             Outcome::Nothing
         })
@@ -115,7 +116,7 @@ impl HollowNodes {
     }
 
     fn advance(&self, seconds: f64) -> PyResult<()> {
-        self.nodes.advance(duration(seconds)?);
+        self.nodes.advance(to_duration(seconds)?);
         Ok(())
     }
 
@@ -134,8 +135,8 @@ impl HollowNodes {
         self.nodes.figures().changes()
     }
 
-    fn take<'py>(&self, py: Python<'py>) -> Vec<Told<'py>> {
-        told(py, self.nodes.take())
+    fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
+        to_rows(py, self.nodes.take())
     }
 
     fn stop(&self) {
@@ -164,15 +165,16 @@ impl Volley {
         together: usize,
         delete: Option<(f64, Vec<String>, String)>,
     ) -> PyResult<Self> {
-        let delete = delete
-            .map(|(after, paths, body)| PyResult::Ok((duration(after)?, templates(&paths)?, Template::new(&body))));
+        let delete = delete.map(|(after, paths, body)| {
+            PyResult::Ok((to_duration(after)?, parse_templates(&paths)?, Template::new(&body)))
+        });
         let shots = Shots {
-            method: Method::from_bytes(method.as_bytes()).map_err(|error| PyValueError::new_err(error.to_string()))?,
-            paths: templates(&paths)?,
+            method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
+            paths: parse_templates(&paths)?,
             body: Template::new(body),
-            content_type: header(content_type)?,
+            content_type: parse_header(content_type)?,
             numbers,
-            rate: checked(rate)?,
+            rate: check_rate(rate)?,
             together,
             delete: delete.transpose()?,
         };
@@ -195,8 +197,8 @@ impl Volley {
         self.0.silence().as_secs_f64()
     }
 
-    fn take<'py>(&self, py: Python<'py>) -> Vec<Told<'py>> {
-        told(py, self.0.take())
+    fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
+        to_rows(py, self.0.take())
     }
 
     fn cancel(&self) {
@@ -212,7 +214,7 @@ struct HeldWatches(Watches);
 impl HeldWatches {
     #[new]
     fn new(transport: &Bound<'_, Transport>, paths: Vec<String>, count: u32, rate: f64) -> PyResult<Self> {
-        let (paths, rate) = (templates(&paths)?, checked(rate)?);
+        let (paths, rate) = (parse_templates(&paths)?, check_rate(rate)?);
         let _inside = runtime()?.enter();
         Ok(Self(Watches::new(transport.get().client.clone(), &paths, count, rate)))
     }
@@ -232,8 +234,8 @@ impl HeldWatches {
         self.0.figures().changes()
     }
 
-    fn take<'py>(&self, py: Python<'py>) -> Vec<Told<'py>> {
-        told(py, self.0.take())
+    fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
+        to_rows(py, self.0.take())
     }
 
     fn cancel(&self) {
@@ -277,8 +279,8 @@ impl Track {
         Ok(py.detach(|| self.0.missing(until)))
     }
 
-    /// Pods that became Ready or were deleted before: key, whether a controller created it, seconds since it was first
-    /// seen, and seconds since it became Ready or None.
+    /// Return (key, has_controller, seconds_since_seen, seconds_since_ready) for each pod that became Ready. The last
+    /// value is None for a pod that was deleted first.
     fn starts(&self) -> Vec<(String, bool, f64, Option<f64>)> {
         let now = Instant::now();
         let age = |at: Instant| now.saturating_duration_since(at).as_secs_f64();

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use pyo3::prelude::*;
 
-use crate::client::view::{View, raise};
+use crate::client::view::{View, view_error};
 
 /// See rust/knarr-view/src/ownership.rs.
 #[pyclass(frozen, module = "knarr._core")]
@@ -18,7 +18,7 @@ impl Ownership {
     }
 
     fn join(&self, view: &Bound<'_, View>, group: &str, kind: &str, namespaced: bool) -> PyResult<usize> {
-        self.0.lock().join(view.get().feed().shared().clone(), group, kind, namespaced).map_err(raise)
+        self.0.lock().join(view.get().feed().shared().clone(), group, kind, namespaced).map_err(view_error)
     }
 
     fn part(&self, number: usize) {

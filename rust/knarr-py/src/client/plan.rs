@@ -12,22 +12,20 @@ use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyDict, PyList, PyString};
 
-use crate::values::codec::{from_python, raise_too_deep};
+use crate::values::codec::{depth_error, from_python};
 
-/// The timeout of one request.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// group, method, path, body, content type, `missing` or `exists` (which count as success), and the uid that must not
-/// exist.
-type Given<'py> = (u32, String, String, Bound<'py, PyAny>, String, String, String);
+/// A step from Python: (group, method, path, body, content_type, tolerated, absent_uid). `tolerated` is the error that
+/// counts as success, `missing` or `exists`.
+type StepFields<'py> = (u32, String, String, Bound<'py, PyAny>, String, String, String);
 
-/// The steps of a plan.
-pub fn steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
-    let mut bodies = Bodies::default();
+pub fn parse_steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
+    let mut bodies = BodyBuffer::default();
     let mut ranges = Vec::with_capacity(given.len());
     let mut steps = Vec::with_capacity(given.len());
     for step in given {
-        let (group, method, path, body, content_type, good, absent): Given<'_> = step.extract()?;
+        let (group, method, path, body, content_type, good, absent): StepFields<'_> = step.extract()?;
         let wrong = |why: String| PyValueError::new_err(why);
         ranges.push(if body.is_none() { 0..0 } else { bodies.add(&body)? });
         steps.push(Step {
@@ -37,7 +35,7 @@ pub fn steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
                 body: Bytes::new(),
                 content_type: HeaderValue::from_str(&content_type).map_err(|error| wrong(error.to_string()))?,
                 accept: HeaderValue::from_static("application/json"),
-                timeout: TIMEOUT,
+                timeout: REQUEST_TIMEOUT,
             },
             group,
             missing_ok: good == "missing",
@@ -55,13 +53,13 @@ pub fn steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
 /// The JSON of many bodies in one buffer. Repeated parts, such as the template in each pod of a ReplicaSet, are the
 /// same Python object, so their JSON is copied instead of encoded again.
 #[derive(Default)]
-struct Bodies {
+struct BodyBuffer {
     text: Vec<u8>,
     /// Dicts and lists by their address. All of them live as long as the plan.
     known: HashMap<usize, Range<usize>>,
 }
 
-impl Bodies {
+impl BodyBuffer {
     fn add(&mut self, body: &Bound<'_, PyAny>) -> PyResult<Range<usize>> {
         let address = body.as_ptr() as usize;
         if let Some(range) = self.known.get(&address) {
@@ -74,7 +72,7 @@ impl Bodies {
 
     fn write(&mut self, object: &Bound<'_, PyAny>, depth: usize) -> PyResult<()> {
         if depth > json::DEPTH_MAX {
-            return Err(raise_too_deep());
+            return Err(depth_error());
         }
         let address = object.as_ptr() as usize;
         if let Some(range) = self.known.get(&address) {

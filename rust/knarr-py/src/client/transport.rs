@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{HeaderValue, Method};
+use knarr_base::BoxFuture;
 use knarr_client::{Answer, Call, Client, Config, Done, Error, Exec, Follow, Login, Observer, Socket, Stream};
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
@@ -21,16 +22,18 @@ use tokio::task::AbortHandle;
 use crate::client::completions::{Completions, Item, Queue};
 use crate::client::plan;
 use crate::client::view::View;
+use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::values::codec::{from_python, to_python_as, types};
 
 /// The interval in which a blocking call checks whether the user has pressed Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How responses become Python objects: the class of objects, and `fail(code, body, retry_after)`, which creates an
-/// exception.
-pub struct Shapes {
+/// The Python callables that turn responses into objects and exceptions.
+pub struct Factories {
+    /// The class of objects, a subclass of dict.
     object: Option<Py<PyType>>,
+    /// `fail(code, body, retry_after)` creates an exception.
     fail: Py<PyAny>,
 }
 
@@ -40,7 +43,7 @@ pub enum Outcome {
     Flag(bool),
     Bytes(Bytes),
     Object(Value),
-    /// Complete lines of a stream, to be parsed as JSON.
+    /// The objects in the complete lines of a stream.
     Objects(Vec<Value>),
     /// Name, uid and revision of the written object.
     Written([Box<str>; 3]),
@@ -53,9 +56,9 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// The Python object, or the exception.
-    pub fn into_python(self, py: Python<'_>, shapes: &Arc<Shapes>) -> PyResult<Py<PyAny>> {
-        let class = shapes.object.as_ref().map(|class| class.bind(py));
+    /// Converts a success to a Python object, and a failure to an exception.
+    pub fn into_python(self, py: Python<'_>, factories: &Arc<Factories>) -> PyResult<Py<PyAny>> {
+        let class = factories.object.as_ref().map(|class| class.bind(py));
         Ok(match self {
             Self::Nothing => py.None(),
             Self::Flag(flag) => flag.into_pyobject(py)?.to_owned().into_any().unbind(),
@@ -69,30 +72,32 @@ impl Outcome {
                 (&*name, &*uid, revision.parse::<u64>().unwrap_or(0)).into_pyobject(py)?.into_any().unbind()
             }
             Self::Plan(steps) => {
-                let made = steps.into_iter().map(|done| shapes.done(py, done)).collect::<PyResult<Vec<_>>>()?;
+                let made =
+                    steps.into_iter().map(|done| factories.step_result(py, done)).collect::<PyResult<Vec<_>>>()?;
                 made.into_pyobject(py)?.unbind()
             }
             Self::Stream(stream, lines) => {
-                let state = Reading { stream: *stream, rest: Vec::new() };
-                let chunks = Chunks { state: Arc::new(tokio::sync::Mutex::new(state)), lines, shapes: shapes.clone() };
+                let state = StreamState { stream: *stream, rest: Vec::new() };
+                let chunks =
+                    Chunks { state: Arc::new(tokio::sync::Mutex::new(state)), lines, factories: factories.clone() };
                 Py::new(py, chunks)?.into_any()
             }
             Self::Socket(socket) => {
-                Py::new(py, Channels { socket: Arc::from(socket), shapes: shapes.clone() })?.into_any()
+                Py::new(py, Channels { socket: Arc::from(socket), factories: factories.clone() })?.into_any()
             }
             Self::Channel(channel, data) => (channel, PyBytes::new(py, &data)).into_pyobject(py)?.into_any().unbind(),
             Self::Refused(answer) => {
-                return Err(shapes.exception(py, answer.code, &answer.body, answer.retry_after)?);
+                return Err(factories.exception(py, answer.code, &answer.body, answer.retry_after)?);
             }
-            Self::Failed(Error::Refused { code, body }) => return Err(shapes.exception(py, code, &body, None)?),
-            Self::Failed(error) => return Err(shapes.exception(py, 0, error.to_string().as_bytes(), None)?),
+            Self::Failed(Error::Refused { code, body }) => return Err(factories.exception(py, code, &body, None)?),
+            Self::Failed(error) => return Err(factories.exception(py, 0, error.to_string().as_bytes(), None)?),
         })
     }
 }
 
-impl Shapes {
-    /// The result of a step: name, uid and revision; an exception; or None.
-    fn done(&self, py: Python<'_>, done: Done) -> PyResult<Py<PyAny>> {
+impl Factories {
+    /// Converts the result of a plan's step to (name, uid, revision), an exception or None.
+    fn step_result(&self, py: Python<'_>, done: Done) -> PyResult<Py<PyAny>> {
         Ok(match done {
             Done::Written { name, uid, revision } => (&*name, &*uid, revision).into_pyobject(py)?.into_any().unbind(),
             Done::Nothing => py.None(),
@@ -116,32 +121,42 @@ impl From<Result<Outcome, Error>> for Outcome {
 }
 
 /// How the caller waits: in an event loop, or by blocking.
-pub type On<'py> = Option<(PyRef<'py, Completions>, Py<PyAny>)>;
+pub type Waiter<'py> = Option<(PyRef<'py, Completions>, Py<PyAny>)>;
 
-/// Runs the work as described at the beginning of this module.
-pub fn perform(
+/// Runs `work` on the runtime. With `on` it returns a `Pending` at once, and without it blocks for the result.
+pub fn run_call(
     py: Python<'_>,
-    on: On<'_>,
-    shapes: &Arc<Shapes>,
+    on: Waiter<'_>,
+    factories: &Arc<Factories>,
     work: impl Future<Output = Outcome> + Send + 'static,
 ) -> PyResult<Py<PyAny>> {
+    run_boxed(py, on, factories, Box::pin(work))
+}
+
+/// This function is not generic, so tokio's task code is compiled once for all calls.
+fn run_boxed(
+    py: Python<'_>,
+    on: Waiter<'_>,
+    factories: &Arc<Factories>,
+    work: BoxFuture<Outcome>,
+) -> PyResult<Py<PyAny>> {
     if let Some((completions, future)) = on {
-        let (queue, shapes) = (completions.queue.clone(), shapes.clone());
+        let (queue, factories) = (completions.queue.clone(), factories.clone());
         let task = runtime()?.spawn(async move {
             let outcome = work.await;
-            queue.push(Item::Done { future, outcome: Box::new(outcome), shapes });
+            queue.push(Item::Result { future, make_result: Box::new(move |py| outcome.into_python(py, &factories)) });
         });
         return Ok(Py::new(py, Pending(task.abort_handle()))?.into_any());
     }
     let (sender, receiver) = std::sync::mpsc::sync_channel(1);
     let task = runtime()?.spawn(async move {
-        // The caller was interrupted and no longer waits.
+        // Sending fails only if the caller was interrupted.
         let _ = sender.send(work.await);
     });
     let receiver = Mutex::new(receiver);
     loop {
         match py.detach(|| receiver.lock().recv_timeout(SIGNAL_INTERVAL)) {
-            Ok(outcome) => return outcome.into_python(py, shapes),
+            Ok(outcome) => return outcome.into_python(py, factories),
             Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {
                 if let Err(interrupted) = py.check_signals() {
                     task.abort();
@@ -149,13 +164,13 @@ pub fn perform(
                 }
             }
             Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => {
-                return Err(shapes.exception(py, 0, b"the request ended without a response", None)?);
+                return Err(factories.exception(py, 0, b"the request ended without a response", None)?);
             }
         }
     }
 }
 
-/// A call under way.
+/// A call in progress.
 #[pyclass(frozen, module = "knarr._core")]
 struct Pending(AbortHandle);
 
@@ -167,12 +182,12 @@ impl Pending {
     }
 }
 
-pub fn header(text: &str) -> PyResult<HeaderValue> {
+pub fn parse_header(text: &str) -> PyResult<HeaderValue> {
     HeaderValue::from_str(text).map_err(|_| PyValueError::new_err(format!("{text:?} cannot be a header")))
 }
 
 /// The body of a request: bytes are used as they are, everything else is encoded as JSON.
-fn body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
+fn encode_body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
     let Some(object) = object else { return Ok(Bytes::new()) };
     if let Ok(bytes) = object.cast::<PyBytes>() {
         return Ok(Bytes::copy_from_slice(bytes.as_bytes()));
@@ -181,15 +196,15 @@ fn body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
 }
 
 #[derive(Clone, Copy)]
-enum Form {
+enum ResponseForm {
     Bytes,
-    /// The same, but a redirect is an error too.
+    /// Like the previous form, but a redirect is an error too.
     Success,
     Object,
     Written,
 }
 
-impl Form {
+impl ResponseForm {
     fn parse(text: &str) -> PyResult<Self> {
         match text {
             "bytes" => Ok(Self::Bytes),
@@ -220,10 +235,10 @@ impl Form {
 #[pyclass(frozen, module = "knarr._core")]
 pub struct Transport {
     pub client: Client,
-    pub shapes: Arc<Shapes>,
+    pub factories: Arc<Factories>,
 }
 
-fn login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
+fn parse_login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
     let Some(given) = given else { return Ok(Login::None) };
     let text = |name: &str| -> PyResult<String> {
         given.get_item(name)?.map_or_else(|| Ok(String::new()), |value| value.extract())
@@ -276,15 +291,15 @@ impl Transport {
         headers: Vec<(String, String)>,
         ca_file: String,
     ) -> PyResult<Self> {
-        let login = self::login(login)?;
+        let login = parse_login(login)?;
         let config =
             Config { servers, ca, ca_file, certificate, key, login, server_name, insecure, proxy, user_agent, headers };
-        let client = Client::new(&config).map_err(|error| PyValueError::new_err(error.to_string()))?;
-        Ok(Self { client, shapes: Arc::new(Shapes { object, fail }) })
+        let client = Client::new(&config).map_err(value_error)?;
+        Ok(Self { client, factories: Arc::new(Factories { object, fail }) })
     }
 
     fn set_token(&self, token: &str) -> PyResult<()> {
-        self.client.set_token(token).map_err(|error| PyValueError::new_err(error.to_string()))
+        self.client.set_token(token).map_err(value_error)
     }
 
     fn close(&self) {
@@ -301,7 +316,7 @@ impl Transport {
     fn request(
         &self,
         py: Python<'_>,
-        on: On<'_>,
+        on: Waiter<'_>,
         method: &str,
         path: String,
         body: Option<&Bound<'_, PyAny>>,
@@ -310,32 +325,32 @@ impl Transport {
         timeout: f64,
         form: &str,
     ) -> PyResult<Py<PyAny>> {
-        let form = Form::parse(form)?;
+        let form = ResponseForm::parse(form)?;
         let call = Call {
-            method: Method::from_bytes(method.as_bytes()).map_err(|error| PyValueError::new_err(error.to_string()))?,
+            method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
             path,
-            body: self::body(body)?,
-            content_type: header(content_type)?,
-            accept: header(accept)?,
-            timeout: duration(timeout)?,
+            body: encode_body(body)?,
+            content_type: parse_header(content_type)?,
+            accept: parse_header(accept)?,
+            timeout: to_duration(timeout)?,
         };
         let client = self.client.clone();
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             client.request(&call).await.map_or_else(Outcome::Failed, |answer| form.read(answer))
         })
     }
 
-    /// Send the steps of a plan; `plan::steps` describes their format.
-    fn execute(&self, py: Python<'_>, on: On<'_>, steps: &Bound<'_, PyList>) -> PyResult<Py<PyAny>> {
-        let (client, steps) = (self.client.clone(), plan::steps(steps)?);
-        perform(py, on, &self.shapes, async move { Outcome::Plan(client.execute(&steps).await) })
+    /// Send the steps of a plan; `plan::parse_steps` describes their format.
+    fn execute(&self, py: Python<'_>, on: Waiter<'_>, steps: &Bound<'_, PyList>) -> PyResult<Py<PyAny>> {
+        let (client, steps) = (self.client.clone(), plan::parse_steps(steps)?);
+        run_call(py, on, &self.factories, async move { Outcome::Plan(client.execute(&steps).await) })
     }
 
     #[pyo3(signature = (on, path, *, accept = "application/json", timeout = 60.0, lines = false))]
     fn stream(
         &self,
         py: Python<'_>,
-        on: On<'_>,
+        on: Waiter<'_>,
         path: String,
         accept: &str,
         timeout: f64,
@@ -345,12 +360,12 @@ impl Transport {
             method: Method::GET,
             path,
             body: Bytes::new(),
-            content_type: header("application/json")?,
-            accept: header(accept)?,
-            timeout: duration(timeout)?,
+            content_type: parse_header("application/json")?,
+            accept: parse_header(accept)?,
+            timeout: to_duration(timeout)?,
         };
         let client = self.client.clone();
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             match client.stream(&call).await {
                 Ok(Ok(stream)) => Outcome::Stream(Box::new(stream), lines),
                 Ok(Err(answer)) => Outcome::Refused(answer),
@@ -359,9 +374,9 @@ impl Transport {
         })
     }
 
-    fn socket(&self, py: Python<'_>, on: On<'_>, path: String, protocols: String) -> PyResult<Py<PyAny>> {
+    fn socket(&self, py: Python<'_>, on: Waiter<'_>, path: String, protocols: String) -> PyResult<Py<PyAny>> {
         let client = self.client.clone();
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             client
                 .socket(&path, &protocols)
                 .await
@@ -369,7 +384,7 @@ impl Transport {
         })
     }
 
-    /// Keep a view up to date; told(what, why) is called in the loop: changed, synced, failed.
+    /// Keep a view up to date. The loop calls `told(event, reason)` with the events changed, synced and failed.
     #[pyo3(signature = (completions, view, told, path, *, select = String::new(), accept = "application/json",
         list_accept = "application/json", page = 500))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
@@ -384,17 +399,18 @@ impl Transport {
         list_accept: &str,
         page: usize,
     ) -> PyResult<Pending> {
-        let follow = Follow { path, select, accept: header(accept)?, list_accept: header(list_accept)?, page };
+        let follow =
+            Follow { path, select, accept: parse_header(accept)?, list_accept: parse_header(list_accept)?, page };
         let (queue, last) = (completions.queue.clone(), Mutex::new(None));
-        let teller = Teller { queue, told: Arc::new(told), owed: Arc::default(), last };
+        let notifier = Notifier { queue, callback: Arc::new(told), pending: Arc::default(), last };
         let (client, feed) = (self.client.clone(), view.feed());
-        let task = runtime()?.spawn(async move { client.follow(follow, feed, Arc::new(teller)).await });
+        let task = runtime()?.spawn(async move { client.follow(follow, feed, Arc::new(notifier)).await });
         Ok(Pending(task.abort_handle()))
     }
 }
 
-pub fn duration(seconds: f64) -> PyResult<Duration> {
-    Duration::try_from_secs_f64(seconds).map_err(|error| PyValueError::new_err(error.to_string()))
+pub fn to_duration(seconds: f64) -> PyResult<Duration> {
+    Duration::try_from_secs_f64(seconds).map_err(value_error)
 }
 
 /// The minimum interval between notifications of a loop. The first one is sent immediately, so only a series of them is
@@ -402,27 +418,36 @@ pub fn duration(seconds: f64) -> PyResult<Duration> {
 const CHANGES_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Passes notifications to the loop, and combines those that arrive before it runs.
-struct Teller {
+struct Notifier {
     queue: Arc<Queue>,
-    told: Arc<Py<PyAny>>,
-    owed: Arc<AtomicBool>,
+    callback: Arc<Py<PyAny>>,
+    pending: Arc<AtomicBool>,
     /// The time of the last or next notification.
     last: Mutex<Option<Instant>>,
 }
 
-impl Teller {
-    fn tell(&self, what: &'static str, why: &str) {
-        self.queue.push(Item::Told { told: self.told.clone(), what, why: why.into(), owed: None });
+impl Notifier {
+    fn notify(&self, event: &'static str, reason: &str) {
+        self.queue.push(Item::Notification {
+            callback: self.callback.clone(),
+            event,
+            reason: reason.into(),
+            pending: None,
+        });
     }
 }
 
-impl Observer for Teller {
+impl Observer for Notifier {
     fn changed(&self) {
-        if self.owed.swap(true, Ordering::AcqRel) {
+        if self.pending.swap(true, Ordering::AcqRel) {
             return;
         }
-        let item =
-            Item::Told { told: self.told.clone(), what: "changed", why: "".into(), owed: Some(self.owed.clone()) };
+        let item = Item::Notification {
+            callback: self.callback.clone(),
+            event: "changed",
+            reason: "".into(),
+            pending: Some(self.pending.clone()),
+        };
         let now = Instant::now();
         let due = self.last.lock().map_or(now, |last| (last + CHANGES_INTERVAL).max(now));
         *self.last.lock() = Some(due);
@@ -438,15 +463,15 @@ impl Observer for Teller {
     }
 
     fn synced(&self) {
-        self.tell("synced", "");
+        self.notify("synced", "");
     }
 
     fn failed(&self, why: &str) {
-        self.tell("failed", why);
+        self.notify("failed", why);
     }
 }
 
-struct Reading {
+struct StreamState {
     stream: Stream,
     rest: Vec<u8>,
 }
@@ -454,9 +479,9 @@ struct Reading {
 /// A response that is read in pieces.
 #[pyclass(frozen, module = "knarr._core")]
 struct Chunks {
-    state: Arc<tokio::sync::Mutex<Reading>>,
+    state: Arc<tokio::sync::Mutex<StreamState>>,
     lines: bool,
-    shapes: Arc<Shapes>,
+    factories: Arc<Factories>,
 }
 
 #[pymethods]
@@ -464,10 +489,10 @@ impl Chunks {
     /// The next bytes or, with `lines`, the objects in the complete lines; None at the end. timeout: after this many
     /// seconds without data, the result is empty.
     #[pyo3(signature = (on, timeout = None))]
-    fn next(&self, py: Python<'_>, on: On<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
+    fn next(&self, py: Python<'_>, on: Waiter<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
         let (state, lines) = (self.state.clone(), self.lines);
-        let until = timeout.map(duration).transpose()?.map(|timeout| tokio::time::Instant::now() + timeout);
-        perform(py, on, &self.shapes, async move {
+        let until = timeout.map(to_duration).transpose()?.map(|timeout| tokio::time::Instant::now() + timeout);
+        run_call(py, on, &self.factories, async move {
             let mut state = state.lock().await;
             loop {
                 let next = state.stream.next();
@@ -508,7 +533,7 @@ impl Chunks {
 #[pyclass(frozen, module = "knarr._core")]
 struct Channels {
     socket: Arc<Socket>,
-    shapes: Arc<Shapes>,
+    factories: Arc<Factories>,
 }
 
 #[pymethods]
@@ -520,9 +545,9 @@ impl Channels {
     }
 
     /// The next (channel, bytes); None at the end.
-    fn next(&self, py: Python<'_>, on: On<'_>) -> PyResult<Py<PyAny>> {
+    fn next(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
         let socket = self.socket.clone();
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             match socket.next().await {
                 Ok(Some((channel, data))) => Outcome::Channel(channel, data),
                 Ok(None) => Outcome::Nothing,
@@ -531,34 +556,34 @@ impl Channels {
         })
     }
 
-    fn send(&self, py: Python<'_>, on: On<'_>, channel: u8, data: &[u8]) -> PyResult<Py<PyAny>> {
+    fn send(&self, py: Python<'_>, on: Waiter<'_>, channel: u8, data: &[u8]) -> PyResult<Py<PyAny>> {
         let (socket, data) = (self.socket.clone(), Bytes::copy_from_slice(data));
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             socket.send(channel, &data).await.map_or_else(Outcome::Failed, |()| Outcome::Nothing)
         })
     }
 
     /// Close a channel for sending. False if the server's protocol does not support this.
-    fn close_channel(&self, py: Python<'_>, on: On<'_>, channel: u8) -> PyResult<Py<PyAny>> {
+    fn close_channel(&self, py: Python<'_>, on: Waiter<'_>, channel: u8) -> PyResult<Py<PyAny>> {
         let socket = self.socket.clone();
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             socket.close_channel(channel).await.map_or_else(Outcome::Failed, Outcome::Flag)
         })
     }
 
-    fn close(&self, py: Python<'_>, on: On<'_>) -> PyResult<Py<PyAny>> {
+    fn close(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
         let socket = self.socket.clone();
-        perform(py, on, &self.shapes, async move {
+        run_call(py, on, &self.factories, async move {
             socket.close().await;
             Outcome::Nothing
         })
     }
 }
 
-/// The first mistake in an object of a built-in kind, or None.
+/// Return the first error in an object of a built-in kind, or None.
 #[pyfunction]
 fn check(object: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
-    let types = types().map_err(|error| PyValueError::new_err(error.to_string()))?;
+    let types = types().map_err(value_error)?;
     Ok(knarr_client::check(types, &from_python(object)?))
 }
 

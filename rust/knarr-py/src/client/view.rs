@@ -27,16 +27,16 @@ create_exception!(
 /// Maximum nesting of one field's JSON; deeper text is refused, because it could exhaust the stack.
 const DEPTH_MAX: usize = 100;
 
-pub fn raise(error: Error) -> PyErr {
+pub fn view_error(error: Error) -> PyErr {
     match error {
         Error::Status(status) => WatchStatus::new_err(String::from(status)),
         other => PyValueError::new_err(other.to_string()),
     }
 }
 
-type Shared = Arc<Mutex<knarr_view::View>>;
+type SharedView = Arc<Mutex<knarr_view::View>>;
 
-fn lock(view: &Shared) -> MutexGuard<'_, knarr_view::View> {
+fn lock(view: &SharedView) -> MutexGuard<'_, knarr_view::View> {
     view.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -58,7 +58,7 @@ impl View {
     fn new(fields: Vec<String>, indexes: Vec<String>, label_index: bool) -> PyResult<Self> {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let indexes: Vec<&str> = indexes.iter().map(String::as_str).collect();
-        let view = knarr_view::View::new(&fields, label_index, &indexes).map_err(raise)?;
+        let view = knarr_view::View::new(&fields, label_index, &indexes).map_err(view_error)?;
         Ok(Self { feed: Arc::new(Feed::new(view)) })
     }
 
@@ -68,7 +68,7 @@ impl View {
 
     fn page(&self, py: Python<'_>, body: &[u8]) -> PyResult<(String, String)> {
         let page = py.detach(|| self.feed.page(body));
-        page.map(|page| (page.resource_version, page.continue_token)).map_err(raise)
+        page.map(|page| (page.resource_version, page.continue_token)).map_err(view_error)
     }
 
     #[pyo3(signature = (resource_version = ""))]
@@ -80,10 +80,10 @@ impl View {
         self.feed.reset();
     }
 
-    /// Bytes of a watch, split anywhere. Complete lines are processed, the rest waits for the next call.
+    /// Process the next bytes of a watch. An incomplete line is kept for the next call.
     fn chunk(&self, py: Python<'_>, body: &[u8]) -> PyResult<String> {
         let newest = py.detach(|| self.feed.chunk(body));
-        newest.map(|revision| if revision == 0 { String::new() } else { revision.to_string() }).map_err(raise)
+        newest.map(|revision| if revision == 0 { String::new() } else { revision.to_string() }).map_err(view_error)
     }
 
     fn hold(&self) {
@@ -107,21 +107,23 @@ impl View {
         self.feed.view().pool().len()
     }
 
-    /// How changes are mapped to keys: itself, namespace, controller (argument: a kind), label (a label's name), field
-    /// (a path), containing (a path, and `text`).
+    /// Subscribe to changes. `word` names the mapping from objects to keys: itself, namespace, controller, label, field
+    /// or containing. `argument` is its kind, label or path, and `text` is what `containing` looks for.
     #[pyo3(signature = (word, fields, *, argument = "", text = ""))]
     fn subscribe(&self, word: &str, fields: Vec<String>, argument: &str, text: &str) -> PyResult<usize> {
         let mut view = self.feed.view();
         let mapping = match word {
             "itself" => Mapping::Itself,
-            "containing" => Mapping::Containing { slot: view.slots(&[argument]).map_err(raise)?[0], text: text.into() },
+            "containing" => {
+                Mapping::Containing { slot: view.slots(&[argument]).map_err(view_error)?[0], text: text.into() }
+            }
             "namespace" => Mapping::Namespace,
             "controller" => Mapping::Controller { kind: argument.into() },
             "label" => Mapping::Label { name: argument.into() },
-            "field" => Mapping::Field { slot: view.slots(&[argument]).map_err(raise)?[0] },
+            "field" => Mapping::Field { slot: view.slots(&[argument]).map_err(view_error)?[0] },
             word => return Err(PyValueError::new_err(format!("{word:?} is not a mapping"))),
         };
-        told_of(&mut view, &fields, mapping)
+        add_subscription(&mut view, &fields, mapping)
     }
 
     /// Maps changes to the keys of the objects in another view whose selector, at `path`, matches. See
@@ -139,9 +141,9 @@ impl View {
         if Arc::ptr_eq(&other, self.feed.shared()) {
             return Err(PyValueError::new_err("a view cannot select from itself"));
         }
-        let slot = lock(&other).slots(&[path]).map_err(raise)?[0];
+        let slot = lock(&other).slots(&[path]).map_err(view_error)?[0];
         let mapping = Mapping::Selected { view: other, slot, map: plain, orphans };
-        told_of(&mut self.feed.view(), &fields, mapping)
+        add_subscription(&mut self.feed.view(), &fields, mapping)
     }
 
     /// End a subscription; its number may be reused.
@@ -158,7 +160,7 @@ impl View {
     /// the count.
     fn counts(&self, row: &Bound<'_, PyType>, fields: Vec<String>) -> PyResult<Counts> {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-        let number = self.feed.view().count_by(&fields).map_err(raise)?;
+        let number = self.feed.view().count_by(&fields).map_err(view_error)?;
         let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
         Ok(Counts { view: self.feed.shared().clone(), number, row: row.clone().unbind(), make: make.unbind() })
     }
@@ -167,20 +169,20 @@ impl View {
     /// revision.
     fn lens(&self, row: &Bound<'_, PyType>, fields: Vec<String>) -> PyResult<Lens> {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-        let slots = self.feed.view().slots(&fields).map_err(raise)?;
+        let slots = self.feed.view().slots(&fields).map_err(view_error)?;
         let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
         Ok(Lens { view: self.feed.shared().clone(), slots, row: row.clone().unbind(), make: make.unbind() })
     }
 }
 
-fn told_of(view: &mut knarr_view::View, fields: &[String], mapping: Mapping) -> PyResult<usize> {
+fn add_subscription(view: &mut knarr_view::View, fields: &[String], mapping: Mapping) -> PyResult<usize> {
     let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
-    view.subscribe(Some(&fields), mapping).map(|id| id.0).map_err(raise)
+    view.subscribe(Some(&fields), mapping).map(|id| id.0).map_err(view_error)
 }
 
 #[pyclass(frozen, module = "knarr._core")]
 struct Counts {
-    view: Shared,
+    view: SharedView,
     number: usize,
     row: Py<PyType>,
     make: Py<PyAny>,
@@ -217,7 +219,7 @@ impl Counts {
 
 #[pyclass(frozen, module = "knarr._core")]
 struct Lens {
-    view: Shared,
+    view: SharedView,
     slots: Vec<usize>,
     row: Py<PyType>,
     make: Py<PyAny>,
@@ -317,14 +319,14 @@ impl Lens {
         let mut text = Vec::with_capacity(value.len() + 2);
         json::write_str(value, &mut text);
         let view = lock(&self.view);
-        let found = view.with_field(field, &text).map_err(raise)?;
+        let found = view.with_field(field, &text).map_err(view_error)?;
         self.rows(py, &view, found)
     }
 
     /// The strings in a field, a declared index, each with the number of its rows.
     fn field_values<'py>(&self, py: Python<'py>, field: &str) -> PyResult<Bound<'py, PyDict>> {
         let (view, values) = (lock(&self.view), PyDict::new(py));
-        for (text, count) in view.field_values(field).map_err(raise)?.filter(|(text, _)| text.starts_with(b"\"")) {
+        for (text, count) in view.field_values(field).map_err(view_error)?.filter(|(text, _)| text.starts_with(b"\"")) {
             values.set_item(&*text_of(text), count)?;
         }
         Ok(values)
@@ -397,22 +399,22 @@ fn to_python<'py>(py: Python<'py>, text: &[u8], at: &mut Cursor<'_>, depth: usiz
             .map(|()| list.into_any())
         }
         _ => {
-            let raw = &text[at.skip().map_err(raise)?];
+            let raw = &text[at.skip().map_err(view_error)?];
             return match raw {
                 [b'"', ..] => Ok(PyString::new(py, &text_of(raw)).into_any()),
                 b"true" | b"false" => Ok(PyBool::new(py, raw == b"true").to_owned().into_any()),
                 b"null" => Ok(py.None().into_bound(py)),
-                _ => number(py, &text_of(raw)),
+                _ => parse_number(py, &text_of(raw)),
             };
         }
     };
     match (outcome, failed) {
         (_, Some(error)) => Err(error),
-        (outcome, None) => outcome.map_err(raise),
+        (outcome, None) => outcome.map_err(view_error),
     }
 }
 
-fn number<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyAny>> {
+fn parse_number<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyAny>> {
     if let Ok(whole) = text.parse::<i64>() {
         return Ok(whole.into_pyobject(py)?.into_any());
     }

@@ -29,7 +29,7 @@ impl Dns {
 
     /// Listen on (address, port), for UDP and TCP. Raises OSError.
     fn listen(&self, py: Python<'_>, address: &str, port: u16) -> PyResult<()> {
-        let at = SocketAddr::new(parsed(address)?, port);
+        let at = SocketAddr::new(parse_address(address)?, port);
         let runtime = runtime()?;
         py.detach(|| runtime.block_on(self.0.listen(at))).map_err(|cause| PyOSError::new_err(format!("{at}: {cause}")))
     }
@@ -38,7 +38,7 @@ impl Dns {
     #[pyo3(signature = (upstreams, stub_domains = None))]
     fn set_upstreams(&self, upstreams: Servers, stub_domains: Option<BTreeMap<String, Servers>>) -> PyResult<()> {
         let servers =
-            |all: Servers| all.iter().map(|(address, port)| upstream(address, *port)).collect::<PyResult<_>>();
+            |all: Servers| all.iter().map(|(address, port)| parse_upstream(address, *port)).collect::<PyResult<_>>();
         let mut upstreams = Upstreams::new(servers(upstreams)?);
         for (domain, stub) in stub_domains.unwrap_or_default() {
             upstreams.add_stub(&domain, servers(stub)?).map_err(PyValueError::new_err)?;
@@ -49,7 +49,7 @@ impl Dns {
 
     /// set_clients({address: namespace}): all pods of this node.
     fn set_clients(&self, namespaces: BTreeMap<String, String>) -> PyResult<()> {
-        let pods = namespaces.into_iter().map(|(address, namespace)| Ok((parsed(&address)?, namespace)));
+        let pods = namespaces.into_iter().map(|(address, namespace)| Ok((parse_address(&address)?, namespace)));
         self.0.set_clients(pods.collect::<PyResult<_>>()?);
         Ok(())
     }
@@ -64,16 +64,16 @@ impl Dns {
         ports: Ports,
         endpoints: Option<Endpoints>,
     ) -> PyResult<()> {
-        let addresses = addresses.iter().map(|each| parsed(each)).collect::<PyResult<_>>()?;
-        let endpoints = parsed_endpoints(endpoints.unwrap_or_default())?;
-        let service = Service::Cluster { addresses, ports: listed(ports), endpoints };
+        let addresses = addresses.iter().map(|each| parse_address(each)).collect::<PyResult<_>>()?;
+        let endpoints = parse_endpoints(endpoints.unwrap_or_default())?;
+        let service = Service::Cluster { addresses, ports: to_ports(ports), endpoints };
         self.0.update(|index| index.put(namespace, name, service));
         Ok(())
     }
 
     /// A headless Service. endpoints: [(address, hostname, ports)].
     fn put_headless(&self, namespace: &str, name: &str, endpoints: Endpoints) -> PyResult<()> {
-        let service = Service::Headless { endpoints: parsed_endpoints(endpoints)? };
+        let service = Service::Headless { endpoints: parse_endpoints(endpoints)? };
         self.0.update(|index| index.put(namespace, name, service));
         Ok(())
     }
@@ -95,39 +95,39 @@ impl Dns {
         self.0.update(|index| index.remove_namespace(namespace));
     }
 
-    /// (queries answered here, queries forwarded), since the start.
+    /// Return how many queries were answered here, and how many were forwarded.
     fn counts(&self) -> (u64, u64) {
         self.0.counts()
     }
 }
 
-fn parsed(address: &str) -> PyResult<IpAddr> {
+fn parse_address(address: &str) -> PyResult<IpAddr> {
     address.parse().map_err(|_| PyValueError::new_err(format!("{address:?} is not an IP address")))
 }
 
 /// A link-local IPv6 address names its interface: `fe80::1%eth0`.
-fn upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
+fn parse_upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
     if address.split_once('%').is_none_or(|(ip, _)| ip.parse::<Ipv6Addr>().is_err()) {
-        return Ok(SocketAddr::new(parsed(address)?, port));
+        return Ok(SocketAddr::new(parse_address(address)?, port));
     }
     let scoped = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());
     scoped.ok_or_else(|| PyValueError::new_err(format!("{address:?} names an unknown interface")))
 }
 
-fn parsed_endpoints(endpoints: Endpoints) -> PyResult<Vec<Endpoint>> {
+fn parse_endpoints(endpoints: Endpoints) -> PyResult<Vec<Endpoint>> {
     let mut shared: Arc<[Port]> = Arc::default();
     let mut all = Vec::with_capacity(endpoints.len());
     for (address, hostname, ports) in endpoints {
-        let ports = listed(ports);
+        let ports = to_ports(ports);
         if *shared != *ports {
             shared = ports.into();
         }
-        all.push(Endpoint { address: parsed(&address)?, hostname, ports: shared.clone() });
+        all.push(Endpoint { address: parse_address(&address)?, hostname, ports: shared.clone() });
     }
     Ok(all)
 }
 
-fn listed(ports: Ports) -> Vec<Port> {
+fn to_ports(ports: Ports) -> Vec<Port> {
     ports.into_iter().map(|(name, protocol, number)| Port { name, protocol, number }).collect()
 }
 

@@ -7,25 +7,21 @@ use std::time::Duration;
 use knarr_gateway::forwarder::{Forwarder as Core, Patience};
 use knarr_gateway::readiness::{self, Group, Readiness};
 use knarr_gateway::{listen, tls};
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
+use crate::errors::value_error;
 use crate::runtime::runtime;
 
-/// A group's id, recoveries and founded.
+/// The fields `id`, `recoveries` and `founded` of a [`Group`].
 type GroupFields = (String, u64, u64);
 /// Whether a master is ready, and its group and member id.
 type ReadinessFields = (bool, Option<(GroupFields, u64)>);
 
-fn fields(group: Group) -> GroupFields {
+fn to_group_fields(group: Group) -> GroupFields {
     (group.id, group.recoveries, group.founded)
 }
 
-fn value_error(error: impl std::fmt::Display) -> PyErr {
-    PyValueError::new_err(error.to_string())
-}
-
-fn addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
+fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
     texts.iter().map(|text| text.parse().map_err(value_error)).collect()
 }
 
@@ -55,24 +51,24 @@ impl Forwarder {
 
     /// Set the list of masters, ADDRESS:PORT each.
     fn set_masters(&self, masters: Vec<String>) -> PyResult<()> {
-        self.0.set_masters(addresses(&masters)?);
+        self.0.set_masters(parse_addresses(&masters)?);
         Ok(())
     }
 
-    /// Set those of them that the cluster lists as serving.
+    /// Set the masters that the cluster lists as serving.
     fn set_serving(&self, masters: Vec<String>) -> PyResult<()> {
-        self.0.set_serving(addresses(&masters)?);
+        self.0.set_serving(parse_addresses(&masters)?);
         Ok(())
     }
 
-    /// Set the group that this host knew before.
+    /// Set the Raft group that this host last saw.
     fn set_group(&self, id: String, recoveries: u64, founded: u64) {
         self.0.set_group(Group { id, recoveries, founded });
     }
 
-    /// The latest group of which a master was ready.
+    /// Return the newest Raft group that had a ready master.
     fn group(&self) -> Option<GroupFields> {
-        self.0.group().map(fields)
+        self.0.group().map(to_group_fields)
     }
 
     /// The target of new connections; None while no master responds.
@@ -89,10 +85,10 @@ fn ask_masters(
     masters: Vec<String>,
     seconds: f64,
 ) -> PyResult<Vec<Option<ReadinessFields>>> {
-    let (tls, masters) = (tls::trusting(ca).map_err(value_error)?, addresses(&masters)?);
+    let (tls, masters) = (tls::trusting(ca).map_err(value_error)?, parse_addresses(&masters)?);
     let (runtime, limit) = (runtime()?, Duration::try_from_secs_f64(seconds).map_err(value_error)?);
     let answers = py.detach(|| runtime.block_on(readiness::ask_all(&tls, &masters, limit)));
-    let converted = |answer: Readiness| (answer.ready, answer.member.map(|(group, id)| (fields(group), id)));
+    let converted = |answer: Readiness| (answer.ready, answer.member.map(|(group, id)| (to_group_fields(group), id)));
     Ok(answers.into_iter().map(|answer| answer.map(converted)).collect())
 }
 

@@ -3,17 +3,13 @@
 use knarr_logs::Progress;
 use knarr_logs::export::{self, Encoding, Export};
 use parking_lot::Mutex;
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::errors::value_error;
 use crate::node::logs::{LogFilter, LogStore};
 
-fn value_error(error: impl ToString) -> PyErr {
-    PyValueError::new_err(error.to_string())
-}
-
-/// Its methods block without the GIL.
+/// Reads batches of lines for one receiver. Its methods release the GIL while they block.
 #[pyclass(frozen, module = "knarr._core")]
 struct LogExport(Mutex<Export>);
 

@@ -46,7 +46,7 @@ struct PySource {
     component: String,
 }
 
-/// From a dict or a `LogLabels`.
+/// Converts a dict or a `LogLabels`.
 fn to_labels(object: &Bound<'_, PyAny>) -> PyResult<Labels> {
     if let Ok(shared) = object.cast::<LogLabels>() {
         return Ok(shared.get().0.clone());
@@ -55,7 +55,7 @@ fn to_labels(object: &Bound<'_, PyAny>) -> PyResult<Labels> {
     entries.map(|(key, value)| Ok((key.extract::<PyBackedStr>()?, value.extract::<PyBackedStr>()?))).collect()
 }
 
-/// LogLabels(labels): as many of a pod's labels as are stored. Its containers share them.
+/// LogLabels(labels): a pod's labels, cut to the store's limit. The pod's containers share one instance.
 #[pyclass(frozen, eq, module = "knarr._core")]
 #[derive(PartialEq)]
 struct LogLabels(Labels);
@@ -115,7 +115,7 @@ impl LogStore {
         Ok(LogStore(py.detach(|| Store::open(Options { directory, node, max_bytes, max_age_seconds }))?))
     }
 
-    /// Collect in a thread, until `close`.
+    /// Start the collector's thread, which runs until `close`.
     fn start(&self) -> PyResult<()> {
         Ok(self.0.start()?)
     }
@@ -133,12 +133,12 @@ impl LogStore {
         Ok(py.detach(|| self.0.track(&path, format, source, running))?)
     }
 
-    /// Store what the files at or below `prefix` have now.
+    /// Store the current contents of the files at or below `prefix`.
     fn flush(&self, py: Python<'_>, prefix: PathBuf) -> PyResult<()> {
         Ok(py.detach(|| self.0.flush(&prefix))?)
     }
 
-    /// As `flush`, with the lines that have not ended, because the files are about to be removed.
+    /// Like `flush`, but also store incomplete lines, because the files are about to be removed.
     fn finish(&self, py: Python<'_>, prefix: PathBuf) -> PyResult<()> {
         Ok(py.detach(|| self.0.finish(&prefix))?)
     }
@@ -176,7 +176,7 @@ struct LogSearch(Mutex<Search>);
 
 #[pymethods]
 impl LogSearch {
-    /// (records, idle) after a short piece of work, or None after the end record. idle: wait before the next call.
+    /// Search for a short time and return (records, idle), or None at the end. If idle, wait before the next call.
     fn read<'py>(&self, py: Python<'py>) -> Option<(Bound<'py, PyBytes>, bool)> {
         py.detach(|| self.0.lock().read()).map(|(records, is_idle)| (PyBytes::new(py, &records), is_idle))
     }

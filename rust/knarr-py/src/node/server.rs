@@ -17,16 +17,17 @@ use pyo3::exceptions::{PyRuntimeError, PyValueError};
 use pyo3::prelude::*;
 use tokio::sync::{oneshot, watch};
 
+use crate::errors::{format_exception, value_error};
 use crate::runtime::runtime;
-use crate::server::gateway::{PyColdRequest, describe};
+use crate::server::routes::PyColdRequest;
 
-type Answer = oneshot::Sender<Result<NodeReply, String>>;
+type ReplySender = oneshot::Sender<Result<NodeReply, String>>;
 
 /// One request. Read `request`, then respond once, with respond, begin (and write, end) or proxy, from any thread.
 #[pyclass(frozen, module = "knarr._core")]
 struct NodeCall {
     request: Py<PyColdRequest>,
-    answer: Mutex<Option<Answer>>,
+    answer: Mutex<Option<ReplySender>>,
     writer: Mutex<Option<StreamWriter>>,
 }
 
@@ -42,7 +43,6 @@ impl NodeCall {
 
 #[pymethods]
 impl NodeCall {
-    /// user, method, path, query ([(name, value)]), headers, body.
     #[getter]
     fn request(&self, py: Python<'_>) -> Py<PyColdRequest> {
         self.request.clone_ref(py)
@@ -83,7 +83,7 @@ impl NodeCall {
     /// Whether the client is gone: before the response, during a started one, or after an upgrade.
     #[getter]
     fn closed(&self) -> bool {
-        self.answer.lock().as_ref().is_some_and(Answer::is_closed)
+        self.answer.lock().as_ref().is_some_and(ReplySender::is_closed)
             || self.writer.lock().as_ref().is_some_and(StreamWriter::is_closed)
     }
 
@@ -110,14 +110,14 @@ impl NodeHandler for PyHandler {
         let handler = self.0.clone();
         Box::pin(async move {
             let (answer, answered) = oneshot::channel();
-            // Attaching may wait for the GIL, so do not do it on a thread that serves others.
+            // Taking the GIL can block, so it must not happen on a runtime thread.
             let called = tokio::task::spawn_blocking(move || {
                 Python::attach(|py| {
                     let handed = Py::new(py, PyColdRequest(request)).and_then(|request| {
                         let call = NodeCall { request, answer: Mutex::new(Some(answer)), writer: Mutex::default() };
                         handler.bind(py).call1((call,)).map(drop)
                     });
-                    handed.map_err(|error| describe(py, &error))
+                    handed.map_err(|error| format_exception(py, &error))
                 })
             });
             called.await.unwrap_or_else(|_| Err("the handler panicked".to_owned()))?;
@@ -157,8 +157,7 @@ impl NodeServer {
         let (certificate, key, ca) =
             (std::fs::read(&cert_path)?, std::fs::read(&key_path)?, std::fs::read(&client_ca_path)?);
         // HTTP/1.1 only, because upgrades need it, and a kubelet's clients use it.
-        let tls = ServerTls::new(&certificate, &key, &ca, &[b"http/1.1"])
-            .map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let tls = ServerTls::new(&certificate, &key, &ca, &[b"http/1.1"]).map_err(value_error)?;
         let handler = Arc::new(PyHandler(Arc::new(handler)));
         Ok(Self {
             at: SocketAddr::new(host, port),
@@ -192,7 +191,7 @@ impl NodeServer {
         let (certificate, key) = (std::fs::read(&self.certificate)?, std::fs::read(&self.key)?);
         let ca = std::fs::read(&self.client_ca)?;
         let reloaded = self.tls.certificate.reload(&certificate, &key).and_then(|()| self.tls.set_client_ca(&ca));
-        reloaded.map_err(|error| PyValueError::new_err(error.to_string()))
+        reloaded.map_err(value_error)
     }
 
     /// Reject the certificates of a host that joined before `valid_from` (seconds since the epoch).

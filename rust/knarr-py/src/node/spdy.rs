@@ -4,11 +4,12 @@ use std::collections::HashMap;
 
 use knarr_stream::spdy::{Event, Headers, Role, Session};
 use parking_lot::Mutex;
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-/// What the client did: the kind ("open", "data", "fin" or "reset"), the stream, headers of "open", bytes of "data".
-type Happened = (&'static str, u32, HashMap<String, String>, Vec<u8>);
+use crate::errors::value_error;
+
+/// A client's event: (kind, stream, headers, data). The kind is "open", "data", "fin" or "reset".
+type EventFields = (&'static str, u32, HashMap<String, String>, Vec<u8>);
 
 #[pyclass(frozen, module = "knarr._core")]
 struct SpdySession(Mutex<Session>);
@@ -20,9 +21,9 @@ impl SpdySession {
         Self(Mutex::new(Session::new(Role::Server)))
     }
 
-    fn receive(&self, data: &[u8]) -> PyResult<Vec<Happened>> {
-        let events = self.0.lock().receive(data).map_err(|error| PyValueError::new_err(error.to_string()))?;
-        Ok(events.into_iter().filter_map(happened).collect())
+    fn receive(&self, data: &[u8]) -> PyResult<Vec<EventFields>> {
+        let events = self.0.lock().receive(data).map_err(value_error)?;
+        Ok(events.into_iter().filter_map(to_event_fields).collect())
     }
 
     fn output(&self) -> Vec<u8> {
@@ -42,8 +43,8 @@ impl SpdySession {
     }
 }
 
-/// None for what a server of streams does not need to know: pongs, later headers, announcements.
-fn happened(event: Event) -> Option<Happened> {
+/// Returns None for events that the agent ignores, such as pongs and additional headers.
+fn to_event_fields(event: Event) -> Option<EventFields> {
     let none = HashMap::new;
     Some(match event {
         Event::Open { stream, headers } => ("open", stream, headers.0.into_iter().collect(), Vec::new()),

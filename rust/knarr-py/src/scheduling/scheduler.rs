@@ -15,7 +15,7 @@ use pyo3::prelude::*;
 
 use crate::client::transport::Transport;
 use crate::runtime::runtime;
-use crate::scheduling::snapshot::wrong;
+use crate::scheduling::snapshot::configuration_error;
 use crate::server::gateway::Gateway;
 
 /// Scheduler(gateway, configuration): schedules until `stop`. The kinds Pod, Node and Event must have been added.
@@ -27,7 +27,7 @@ impl Scheduler {
     #[new]
     #[pyo3(signature = (gateway, configuration=None))]
     fn new(py: Python<'_>, gateway: PyRef<'_, Gateway>, configuration: Option<&[u8]>) -> PyResult<Self> {
-        let options = options(configuration)?;
+        let options = parse_options(configuration)?;
         let core = gateway.core().clone();
         let user = Arc::new(User {
             name: "system:kube-scheduler".into(),
@@ -36,7 +36,7 @@ impl Scheduler {
         });
         let (binder, asks) = (core.clone(), user.clone());
         let bind: Bind = Arc::new(move |term, bindings: Vec<Value>| -> BoxFuture<Vec<Result<(), Status>>> {
-            // one authorization is enough, because the role allows pods/binding in every namespace
+            // One check is enough, because the role allows pods/binding in every namespace.
             let attributes = Attributes {
                 verb: "create",
                 target: Target::Resource {
@@ -94,7 +94,7 @@ impl RemoteScheduler {
     #[new]
     #[pyo3(signature = (transport, configuration=None))]
     fn new(transport: PyRef<'_, Transport>, configuration: Option<&[u8]>) -> PyResult<Self> {
-        let (options, runtime) = (options(configuration)?, runtime()?.handle().clone());
+        let (options, runtime) = (parse_options(configuration)?, runtime()?.handle().clone());
         let remote = Arc::new(Remote::new(transport.client.clone(), runtime.clone()));
         let rng: Box<dyn Fn() -> Box<dyn Rng> + Send> = Box::new(|| Box::new(SystemRng::new()));
         let thread =
@@ -114,9 +114,9 @@ impl RemoteScheduler {
 }
 
 /// Raises ValueError with one line for each field that is wrong.
-fn options(configuration: Option<&[u8]>) -> PyResult<SchedulerOptions> {
+fn parse_options(configuration: Option<&[u8]>) -> PyResult<SchedulerOptions> {
     let options = configuration.map_or_else(|| Ok(SchedulerOptions::default()), configurations::parse);
-    options.map_err(|problems| wrong(&problems))
+    options.map_err(|problems| configuration_error(&problems))
 }
 
 pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {

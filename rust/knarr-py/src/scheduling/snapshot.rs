@@ -13,10 +13,11 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyList};
 
+use crate::errors::value_error;
 use crate::values::codec::{from_python, types};
 
-/// Objects that are converted before the GIL is released to read them.
-const CHUNK: usize = 1024;
+/// The number of objects that are converted between two releases of the GIL.
+const CHUNK_OBJECTS: usize = 1024;
 
 /// See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
@@ -30,23 +31,22 @@ struct Decoder(Arc<[CompiledKind]>);
 impl Decoder {
     #[new]
     fn new(kinds: Vec<Vec<u8>>) -> PyResult<Self> {
-        let types = types().map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let types = types().map_err(value_error)?;
         let library = knarr_kinds::library();
         let compiled: Result<_, _> = kinds.iter().map(|kind| CompiledKind::compile(kind, types, &library)).collect();
-        compiled.map(Self).map_err(|error| PyValueError::new_err(error.to_string()))
+        compiled.map(Self).map_err(value_error)
     }
 }
 
-/// A plugin's results: its name, what it says about the nodes that it refuses, the weight of its scores, the numbers of
-/// the pods, and two tables with a byte for each pod and node: 0 if it is refused (empty: all fit), and its score (empty:
-/// no scores).
-type Given = (String, String, i64, Vec<usize>, Vec<u8>, Vec<u8>);
+/// A plugin's results: (name, rejection_reason, weight, pod_numbers, fits, scores). The last two have one byte for each
+/// pod and node. An empty `fits` accepts all nodes, and an empty `scores` scores none.
+type PluginResults = (String, String, i64, Vec<usize>, Vec<u8>, Vec<u8>);
 
-/// The position of each pod's node or -1, as i32; why pods have no node; evicted pods: namespace, name, node.
-type Made<'py> = (Bound<'py, PyBytes>, BTreeMap<usize, String>, Vec<(String, String, String)>);
+/// [`Decisions`] for Python: (nodes, reasons, evicted). `nodes` has an i32 for each pod, which is -1 if it has no node.
+type DecisionFields<'py> = (Bound<'py, PyBytes>, BTreeMap<usize, String>, Vec<(String, String, String)>);
 
 /// A node, why it did not fit, and its scores by plugin.
-type Seen = (String, Vec<String>, BTreeMap<String, i64>);
+type NodeReport = (String, Vec<String>, BTreeMap<String, i64>);
 
 #[pymethods]
 impl Snapshot {
@@ -54,7 +54,8 @@ impl Snapshot {
     #[pyo3(signature = (decoder, seed=0, configuration=None))]
     fn new(decoder: &Decoder, seed: u64, configuration: Option<&[u8]>) -> PyResult<Self> {
         let options = configuration.map_or_else(|| Ok(Options::default()), configuration::parse);
-        let snapshot = knarr_scheduler::Snapshot::new(options.map_err(|problems| wrong(&problems))?, seed);
+        let snapshot =
+            knarr_scheduler::Snapshot::new(options.map_err(|problems| configuration_error(&problems))?, seed);
         Ok(Self(Mutex::new(snapshot), Arc::clone(&decoder.0)))
     }
 
@@ -70,7 +71,7 @@ impl Snapshot {
     }
 
     fn put(&self, py: Python<'_>, objects: &Bound<'_, PyList>) -> PyResult<()> {
-        in_chunks(py, &self.1, objects, |values| {
+        read_in_chunks(py, &self.1, objects, |values| {
             let mut snapshot = self.0.lock();
             values.iter().for_each(|object| snapshot.put(object));
         })
@@ -90,28 +91,38 @@ impl Snapshot {
         py.detach(|| self.0.lock().waiting().iter().map(name).collect())
     }
 
-    fn decide<'py>(&self, py: Python<'py>, pods: &Bound<'_, PyList>, opinions: Vec<Given>) -> PyResult<Made<'py>> {
+    fn decide<'py>(
+        &self,
+        py: Python<'py>,
+        pods: &Bound<'_, PyList>,
+        opinions: Vec<PluginResults>,
+    ) -> PyResult<DecisionFields<'py>> {
         let mut read = Vec::with_capacity(pods.len());
-        in_chunks(py, &self.1, pods, |values| read.extend(values.iter().map(Pod::of)))?;
+        read_in_chunks(py, &self.1, pods, |values| read.extend(values.iter().map(Pod::of)))?;
         self.finish(py, read, opinions)
     }
 
-    fn decide_waiting<'py>(&self, py: Python<'py>, count: usize, opinions: Vec<Given>) -> PyResult<Made<'py>> {
+    fn decide_waiting<'py>(
+        &self,
+        py: Python<'py>,
+        count: usize,
+        opinions: Vec<PluginResults>,
+    ) -> PyResult<DecisionFields<'py>> {
         let pods = py.detach(|| self.0.lock().first_waiting(count));
         self.finish(py, pods, opinions)
     }
 
-    /// Pods like the template; cpu and memory: an i64 for each pod.
+    /// Schedule copies of a template. `cpu` and `memory` hold an i64 for each pod.
     fn decide_alike<'py>(
         &self,
         py: Python<'py>,
         template: &Bound<'_, PyAny>,
         cpu: &[u8],
         memory: &[u8],
-    ) -> PyResult<Made<'py>> {
+    ) -> PyResult<DecisionFields<'py>> {
         let template = decode(&self.1, from_python(template)?).map_err(PyValueError::new_err)?;
         let template = Pod::of(&template);
-        let (cpu, memory) = (numbers(cpu), numbers(memory));
+        let (cpu, memory) = (decode_i64s(cpu), decode_i64s(memory));
         if cpu.len() != memory.len() {
             return Err(PyValueError::new_err(format!("{} cpu requests, but {} of memory", cpu.len(), memory.len())));
         }
@@ -125,8 +136,13 @@ impl Snapshot {
         self.finish(py, pods, Vec::new())
     }
 
-    /// The chosen node or None, why there is none, and what was said about each node. None: nothing was decided.
-    fn explain(&self, py: Python<'_>, namespace: &str, name: &str) -> Option<(Option<String>, String, Vec<Seen>)> {
+    /// Return (chosen_node, failure_reason, node_reports) for a pod, or None if there is no decision about it.
+    fn explain(
+        &self,
+        py: Python<'_>,
+        namespace: &str,
+        name: &str,
+    ) -> Option<(Option<String>, String, Vec<NodeReport>)> {
         let account = py.detach(|| self.0.lock().explain(namespace, name))?;
         let nodes = account.nodes.into_iter().map(|seen| {
             let scores = seen.scores.into_iter().map(|(plugin, score)| (plugin.into(), score)).collect();
@@ -141,10 +157,15 @@ impl Snapshot {
 }
 
 impl Snapshot {
-    fn finish<'py>(&self, py: Python<'py>, mut pods: Vec<Pod>, opinions: Vec<Given>) -> PyResult<Made<'py>> {
+    fn finish<'py>(
+        &self,
+        py: Python<'py>,
+        mut pods: Vec<Pod>,
+        opinions: Vec<PluginResults>,
+    ) -> PyResult<DecisionFields<'py>> {
         let decided = py.detach(|| {
             let mut snapshot = self.0.lock();
-            give(&mut pods, snapshot.nodes().len(), opinions)?;
+            attach_plugin_results(&mut pods, snapshot.nodes().len(), opinions)?;
             snapshot.decide(pods).map_err(|twice| twice.to_string())
         });
         let Decisions { nodes, reasons, evicted } = decided.map_err(PyValueError::new_err)?;
@@ -156,7 +177,7 @@ impl Snapshot {
 }
 
 /// Converts the objects, and reads them without the GIL. Errors: a pod that an API server would refuse.
-fn in_chunks(
+fn read_in_chunks(
     py: Python<'_>,
     kinds: &[CompiledKind],
     objects: &Bound<'_, PyList>,
@@ -169,10 +190,10 @@ fn in_chunks(
         });
         taken.map_err(PyValueError::new_err)
     };
-    let mut values = Vec::with_capacity(CHUNK.min(objects.len()));
+    let mut values = Vec::with_capacity(CHUNK_OBJECTS.min(objects.len()));
     for object in objects {
         values.push(from_python(&object)?);
-        if values.len() == CHUNK {
+        if values.len() == CHUNK_OBJECTS {
             take(std::mem::take(&mut values))?;
         }
     }
@@ -195,19 +216,18 @@ fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
         Some(problem) => Err(format!("{subject}: {problem}")),
         None => Ok(()),
     };
-    check(&object)?; // its messages name the field, unlike the decoder's
+    check(&object)?; // Unlike the decoder, this names the field in its errors.
     let names_scheduler = !object.str_at(&["spec", "schedulerName"]).is_empty();
     let mut decoded = kind.decode(object).map_err(|error| format!("{subject}: {error}"))?.value;
     kind.default(&mut decoded);
     if kind.kind.as_str() == "Pod" && !names_scheduler {
-        decoded.set_path(&["spec", "schedulerName"], ""); // the first profile, whatever its name
+        decoded.set_path(&["spec", "schedulerName"], ""); // An empty name selects the first profile.
     }
     check(&decoded)?;
     Ok(decoded)
 }
 
-/// Adds the plugins' results to the pods.
-fn give(pods: &mut [Pod], nodes: usize, opinions: Vec<Given>) -> Result<(), String> {
+fn attach_plugin_results(pods: &mut [Pod], nodes: usize, opinions: Vec<PluginResults>) -> Result<(), String> {
     let mut by_pod: BTreeMap<usize, Vec<Opinion>> = BTreeMap::new();
     for (plugin, why, weight, numbered, admitted, scores) in opinions {
         for (what, length) in [("results", admitted.len()), ("scores", scores.len())] {
@@ -229,18 +249,17 @@ fn give(pods: &mut [Pod], nodes: usize, opinions: Vec<Given>) -> Result<(), Stri
         if *last != *opinions {
             last = opinions.into();
         }
-        pod.opinions = Some(last.clone()); // pods with equal results share them
+        pod.opinions = Some(last.clone()); // Pods with equal results share them.
     }
     Ok(())
 }
 
-/// The numbers of an array of i64.
-fn numbers(bytes: &[u8]) -> Vec<i64> {
+fn decode_i64s(bytes: &[u8]) -> Vec<i64> {
     bytes.as_chunks().0.iter().map(|number| i64::from_ne_bytes(*number)).collect()
 }
 
-/// One line for each field that is wrong.
-pub fn wrong(problems: &[Problem]) -> PyErr {
+/// Creates a ValueError with one line for each invalid field.
+pub fn configuration_error(problems: &[Problem]) -> PyErr {
     let lines: Vec<String> = problems.iter().map(ToString::to_string).collect();
     PyValueError::new_err(lines.join("\n"))
 }

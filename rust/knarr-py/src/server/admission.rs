@@ -2,11 +2,12 @@
 
 use knarr_admission::types;
 use knarr_value::{Value, json};
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
-fn read(bytes: &[u8]) -> PyResult<Value> {
-    json::from_slice(bytes).map_err(|error| PyValueError::new_err(error.to_string()))
+use crate::errors::value_error;
+
+fn parse_json(bytes: &[u8]) -> PyResult<Value> {
+    json::from_slice(bytes).map_err(value_error)
 }
 
 #[pyfunction]
@@ -18,9 +19,10 @@ fn check_types(
     params: Option<&[u8]>,
 ) -> PyResult<Vec<(String, String)>> {
     py.detach(|| {
-        let kinds = kinds.into_iter().map(|(name, schema)| Ok((name, read(&schema)?))).collect::<PyResult<Vec<_>>>()?;
-        let params = params.map(read).transpose()?;
-        Ok(types::check(&read(policy)?, &kinds, params.as_ref()))
+        let kinds =
+            kinds.into_iter().map(|(name, schema)| Ok((name, parse_json(&schema)?))).collect::<PyResult<Vec<_>>>()?;
+        let params = params.map(parse_json).transpose()?;
+        Ok(types::check(&parse_json(policy)?, &kinds, params.as_ref()))
     })
 }
 

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use pyo3::exceptions::{PyConnectionError, PyValueError};
+use pyo3::exceptions::PyConnectionError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::sync::watch;
 
+use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::server::gateway::Gateway;
 
-/// Like kube-aggregator's limit for discovery.
+/// kube-aggregator has the same timeout for discovery.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Aggregator(gateway): the part of a Gateway that proxies to the servers of APIServices.
@@ -30,7 +31,7 @@ impl Aggregator {
 
     /// Use this client certificate (PEM) for new connections. Raises ValueError; then the old one stays in use.
     fn set_certificate(&self, certificate: &[u8], key: &[u8]) -> PyResult<()> {
-        self.core.aggregator.set_certificate(certificate, key).map_err(|error| PyValueError::new_err(error.to_string()))
+        self.core.aggregator.set_certificate(certificate, key).map_err(value_error)
     }
 
     /// GET `path` from the server of a group version. Returns (code, content_type, body). verify: check the server's

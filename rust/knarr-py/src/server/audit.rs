@@ -9,6 +9,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::errors::value_error;
 use crate::server::gateway::Gateway;
 use crate::server::machinery::PyMachinery;
 
@@ -24,8 +25,7 @@ impl AuditQueue {
     }
 
     fn take<'py>(&self, py: Python<'py>, linger_seconds: f64) -> PyResult<Option<Bound<'py, PyBytes>>> {
-        let linger =
-            Duration::try_from_secs_f64(linger_seconds).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let linger = Duration::try_from_secs_f64(linger_seconds).map_err(value_error)?;
         Ok(py.detach(|| self.0.take(linger)).map(|batch| PyBytes::new(py, &batch)))
     }
 
@@ -50,7 +50,7 @@ fn start_audit(
     policy: &[u8],
     queues: Vec<PyRef<'_, AuditQueue>>,
 ) -> PyResult<()> {
-    let policy = knarr_value::json::from_slice(policy).map_err(|error| PyValueError::new_err(error.to_string()))?;
+    let policy = knarr_value::json::from_slice(policy).map_err(value_error)?;
     let queues = queues.iter().map(|queue| queue.0.clone()).collect();
     let audit = gateway.core().start_audit(Policy::new(&policy), queues);
     let audit = audit.ok_or_else(|| PyValueError::new_err("this gateway is audited already"))?;

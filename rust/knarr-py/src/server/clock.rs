@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use knarr_io::SystemClock;
-use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 
+use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::server::machinery::PyMachinery;
 
-/// Move time forward for everything in this process, then do what is now due in this machinery.
+/// Move this process's clock forward, then run the machinery's periodic tasks that are due.
 #[pyfunction]
 fn advance(py: Python<'_>, machinery: PyRef<'_, PyMachinery>, seconds: f64) -> PyResult<()> {
-    let by = Duration::try_from_secs_f64(seconds).map_err(|error| PyValueError::new_err(error.to_string()))?;
+    let by = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
     SystemClock::advance(by);
     let (shared, runtime) = (machinery.shared(), runtime()?);
     py.detach(|| runtime.block_on(shared.tick()));

@@ -12,7 +12,7 @@ use knarr_base::Term;
 use knarr_gateway::authn::StoredObjects;
 use knarr_gateway::authn::oidc::Configuration;
 use knarr_gateway::authn::token::{Signer, public_key_from_pem};
-use knarr_gateway::cold::{ColdRequest, Reads};
+use knarr_gateway::cold::Reads;
 use knarr_gateway::flow::FlowLimits;
 use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
 use knarr_gateway::proxy::Kubelets;
@@ -26,64 +26,14 @@ use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 use tokio::sync::watch;
 
+use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::server::machinery::PyMachinery;
-use crate::server::routes::{Handlers, PyRoute};
-use crate::server::user::{PyUser, user_of};
-
-/// A request for a cold route or a node's path.
-#[pyclass(frozen, module = "knarr._core", name = "ColdRequest")]
-pub(crate) struct PyColdRequest(pub(crate) ColdRequest);
-
-#[pymethods]
-impl PyColdRequest {
-    #[getter]
-    fn user(&self) -> PyUser {
-        PyUser(self.0.user.clone())
-    }
-
-    #[getter]
-    fn method(&self) -> &str {
-        &self.0.method
-    }
-
-    #[getter]
-    fn path(&self) -> &str {
-        &self.0.path
-    }
-
-    /// The parts of the path that the pattern names.
-    #[getter]
-    fn params(&self) -> BTreeMap<String, String> {
-        self.0.params.iter().cloned().collect()
-    }
-
-    /// Decoded query pairs, in order.
-    #[getter]
-    fn query(&self) -> Vec<(String, String)> {
-        self.0.query.clone()
-    }
-
-    /// Headers with lower-case names, without credentials.
-    #[getter]
-    fn headers(&self) -> BTreeMap<String, String> {
-        self.0.headers.iter().cloned().collect()
-    }
-
-    #[getter]
-    fn body<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
-        PyBytes::new(py, &self.0.body)
-    }
-}
+use crate::server::routes::{Handlers, PyColdRequest, PyRoute};
+use crate::server::user::{PyUser, extract_user};
 
 /// Code, content type, body and headers of the response to a request from this process.
-type InProcessAnswer<'py> = (u16, String, Bound<'py, PyBytes>, BTreeMap<String, String>);
-
-/// An exception with its traceback, for the log.
-pub(crate) fn describe(py: Python<'_>, error: &PyErr) -> String {
-    let trace = error.traceback(py).and_then(|trace| trace.format().ok()).unwrap_or_default();
-    format!("{trace}{error}")
-}
+type InProcessResponse<'py> = (u16, String, Bound<'py, PyBytes>, BTreeMap<String, String>);
 
 /// The TLS settings of a listener, and the files they were read from.
 struct Listener {
@@ -104,10 +54,6 @@ pub(crate) struct Gateway {
     listeners: Mutex<Vec<Listener>>,
     serving: Mutex<Vec<tokio::task::JoinHandle<std::io::Result<()>>>>,
     texts: Arc<Mutex<BTreeMap<String, String>>>,
-}
-
-fn value_error(error: impl std::fmt::Display) -> PyErr {
-    PyValueError::new_err(error.to_string())
 }
 
 #[pymethods]
@@ -169,10 +115,12 @@ impl Gateway {
         })
     }
 
-    /// Handle `method` at `pattern` (`/a/{name}/b`, with an optional `{rest...}` at the end) with `handler(request) ->
-    /// (code, content_type, body [, headers])`, which runs on one of a few threads. If it raises an exception, that is
-    /// logged and the response is 500. body: bytes or a ResponseStream. authorizes: the handler checks permissions, and
-    /// users need none for the path. reads: the fields of each [`Reads`], in their order.
+    /// Add a route. `pattern` looks like `/a/{name}/b`, and may end in `{rest...}`.
+    ///
+    /// - handler: runs in a thread pool, and returns (code, content_type, body[, headers]). The body is bytes or a
+    ///   ResponseStream. An exception is logged, and the response is then 500.
+    /// - authorizes: the handler checks permissions itself, so users need none for the path.
+    /// - reads: the fields of each [`Reads`], in order.
     #[pyo3(signature = (method, pattern, handler, *, authorizes=false, reads=Vec::new()))]
     fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool, reads: Vec<[String; 5]>) {
         let named = |[resource, subresource, namespace_from, name_from, when]: [String; 5]| Reads {
@@ -246,7 +194,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Replace the constructor's arguments of these names. Raises ValueError.
+    /// Replace the client CA and the token keys. Raises ValueError.
     fn set_keys(&self, client_ca: Vec<u8>, token_signing_key: &[u8], token_keys: Vec<Vec<u8>>) -> PyResult<()> {
         let signer = Signer::from_pem(token_signing_key).map_err(value_error)?;
         let others = token_keys.iter().map(|pem| public_key_from_pem(pem));
@@ -278,7 +226,7 @@ impl Gateway {
 
     /// Set the header of /readyz that names this master's group.
     fn set_group(&self, header: &str) -> PyResult<()> {
-        self.core.health.set_group(header).map_err(|error| PyValueError::new_err(error.to_string()))
+        self.core.health.set_group(header).map_err(value_error)
     }
 
     /// Set a named check of /readyz.
@@ -326,7 +274,7 @@ impl Gateway {
         Ok(py.detach(|| runtime.block_on(news)))
     }
 
-    /// All definitions up to a revision are served now.
+    /// Record that all CRDs and APIServices up to this revision are being served.
     fn serve_defined(&self, revision: u64) {
         self.core.definitions.serve(revision);
     }
@@ -355,7 +303,7 @@ impl Gateway {
         user: &Bound<'_, PyAny>,
         attributes: BTreeMap<String, Option<String>>,
     ) -> PyResult<(bool, String)> {
-        let user = user_of(user)?;
+        let user = extract_user(user)?;
         let text = |key: &str| attributes.get(key).and_then(Option::as_deref).unwrap_or_default();
         let target = match text("path") {
             "" => Target::Resource {
@@ -381,7 +329,7 @@ impl Gateway {
         user: &Bound<'_, PyAny>,
         namespace: &str,
     ) -> PyResult<Vec<BTreeMap<&'static str, Vec<String>>>> {
-        let rules = self.core.authorizer.rules_for(&user_of(user)?, namespace).into_iter().map(|rule| {
+        let rules = self.core.authorizer.rules_for(&extract_user(user)?, namespace).into_iter().map(|rule| {
             let fields = [
                 ("verbs", rule.verbs),
                 ("apiGroups", rule.groups),
@@ -415,8 +363,8 @@ impl Gateway {
         uri: &str,
         body: Vec<u8>,
         headers: BTreeMap<String, String>,
-    ) -> PyResult<InProcessAnswer<'py>> {
-        let user = Arc::new(user_of(user)?);
+    ) -> PyResult<InProcessResponse<'py>> {
+        let user = Arc::new(extract_user(user)?);
         let runtime = runtime()?;
         let answer = py.detach(|| {
             let headers = knarr_gateway::cold::header_map(&headers);
@@ -445,7 +393,6 @@ impl Gateway {
 }
 
 impl Gateway {
-    /// For other parts of the core that send requests within the process.
     pub(crate) fn core(&self) -> &Arc<Core> {
         &self.core
     }

@@ -27,11 +27,12 @@ use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict, PyTuple};
 use tokio::sync::oneshot;
 
+use crate::errors::value_error;
 use crate::runtime::start_thread;
 use crate::storage::store::Store;
 use crate::values::codec::{from_python, to_python};
 
-/// Maximum number of hook calls per acquisition of the GIL, so that other threads do not wait longer than these take.
+/// The GIL is released after this many hook calls, so that other threads can run.
 const HOOK_BATCH_MAX: usize = 256;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -57,8 +58,8 @@ fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-type Answers = Vec<Result<HookAnswer, Status>>;
-type Job = (Vec<HookCall>, oneshot::Sender<Answers>);
+type HookResults = Vec<Result<HookAnswer, Status>>;
+type Job = (Vec<HookCall>, oneshot::Sender<HookResults>);
 /// Group, kind and step.
 type HookName = (String, String, &'static str);
 
@@ -91,7 +92,7 @@ impl Drop for PythonHooks {
 }
 
 impl Hooks for PythonHooks {
-    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Answers> {
+    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<HookResults> {
         let (answer, answered) = oneshot::channel();
         let calls = batch.len();
         lock(&self.queue.jobs).0.push_back((batch, answer));
@@ -122,7 +123,7 @@ fn run_hooks(queue: &HookQueue) {
         let mut done = Vec::with_capacity(taken.len());
         Python::attach(|py| {
             for (batch, answer) in taken {
-                let answers: Answers = batch.into_iter().map(|call| one_hook(py, queue, &call)).collect();
+                let answers: HookResults = batch.into_iter().map(|call| run_hook(py, queue, &call)).collect();
                 done.push((answer, answers));
             }
         });
@@ -134,7 +135,7 @@ fn run_hooks(queue: &HookQueue) {
     }
 }
 
-fn one_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookAnswer, Status> {
+fn run_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookAnswer, Status> {
     let compiled = &call.kind.compiled;
     let step = call.step.names().first().copied().unwrap_or("");
     let name = (compiled.group.to_string(), compiled.kind.to_string(), step);
@@ -142,7 +143,7 @@ fn one_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookAn
     let Some(hook) = hook else {
         return Err(Status::internal(format_args!("{} has no hook {step}", compiled.kind)));
     };
-    ask(py, &hook, call).map_err(|error| {
+    call_hook(py, &hook, call).map_err(|error| {
         // The error names the exception's type and text. The traceback goes to standard error, like Python's own.
         let text = error.to_string();
         error.print(py);
@@ -153,7 +154,7 @@ fn one_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookAn
 /// `hook(request, new, old)`: request is a dict (operation, user, uid, groups, extra, namespace, name, subresource,
 /// dryRun). A validating step returns errors: dicts of `field`, `reason` and `detail` (and `value`). A preparing or
 /// mutating step returns the object, or None to leave it unchanged.
-fn ask(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookAnswer> {
+fn call_hook(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookAnswer> {
     let request = PyDict::new(py);
     request.set_item("operation", call.operation.as_str())?;
     request.set_item("user", &call.user.name)?;
@@ -174,7 +175,7 @@ fn ask(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookAnswer
     let validates = call.step.names().iter().any(|name| name.starts_with("validate"));
     if validates {
         for item in answer.try_iter()? {
-            out.errors.push(field_error(&from_python(&item?)?)?);
+            out.errors.push(parse_field_error(&from_python(&item?)?)?);
         }
     } else {
         out.object = Some(from_python(&answer)?);
@@ -182,7 +183,7 @@ fn ask(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookAnswer
     Ok(out)
 }
 
-fn field_error(item: &Value) -> PyResult<FieldError> {
+fn parse_field_error(item: &Value) -> PyResult<FieldError> {
     let wanted = item.str_at(&["reason"]);
     let reason = Reason::ALL
         .into_iter()
@@ -206,7 +207,6 @@ pub(crate) struct PyMachinery {
 }
 
 impl PyMachinery {
-    /// For the gateway's binding.
     #[allow(dead_code)]
     pub(crate) fn shared(&self) -> Arc<Machinery> {
         Arc::clone(&self.machinery)
@@ -222,7 +222,7 @@ impl PyMachinery {
 }
 
 /// Calls `Machinery::tick` once a second until the machinery is dropped.
-fn keep_time(machinery: &Weak<Machinery>) {
+fn run_ticker(machinery: &Weak<Machinery>) {
     loop {
         thread::sleep(Duration::from_secs(1));
         let Some(machinery) = machinery.upgrade() else { return };
@@ -230,7 +230,7 @@ fn keep_time(machinery: &Weak<Machinery>) {
     }
 }
 
-fn field_errors(py: Python<'_>, errors: &[FieldError]) -> PyResult<Vec<Py<PyAny>>> {
+fn field_errors_to_python(py: Python<'_>, errors: &[FieldError]) -> PyResult<Vec<Py<PyAny>>> {
     errors
         .iter()
         .map(|error| {
@@ -248,12 +248,12 @@ impl PyMachinery {
     /// Machinery(store, types): types are the bytes of the committed table. Raises ValueError if it is damaged.
     #[new]
     fn new(store: &Store, types: &[u8]) -> PyResult<Self> {
-        let types = Arc::new(TypeTable::load(types).map_err(|error| PyValueError::new_err(error.to_string()))?);
+        let types = Arc::new(TypeTable::load(types).map_err(value_error)?);
         let store = store.inner();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let hub = Arc::new(Hub::new(Arc::clone(&store), Arc::clone(&clock), Limits::default()));
         let hooks = PythonHooks::start()?;
-        // Names and uids must not repeat after a restart; these numbers have no other requirement.
+        // The seed only has to differ after a restart, so that names and uids do not repeat.
         let seed = RandomState::new().build_hasher().finish();
         let machinery = Machinery::new(Parts {
             store,
@@ -264,18 +264,18 @@ impl PyMachinery {
             types,
         });
         let weak = Arc::downgrade(&machinery);
-        start_thread("knarr-tick", move || keep_time(&weak))?;
+        start_thread("knarr-tick", move || run_ticker(&weak))?;
         Ok(Self { machinery, hooks, library: knarr_kinds::library(), audit: OnceLock::new() })
     }
 
     /// Adds kinds in one step: for each one the result of `Kind.encode`, and its hooks by step. Raises ValueError if
     /// one of them is invalid; then none is added.
     fn add_kinds(&self, py: Python<'_>, kinds: Vec<(Bound<'_, PyBytes>, Bound<'_, PyDict>)>) -> PyResult<()> {
-        // Without the GIL: hundreds of validation rules take 50 ms.
+        // Release the GIL, because compiling hundreds of validation rules takes 50 ms.
         let docs: Vec<Vec<u8>> = kinds.iter().map(|(doc, _)| doc.as_bytes().to_vec()).collect();
         let compile = |doc: &Vec<u8>| CompiledKind::compile(doc, self.machinery.types(), &self.library);
         let all: Result<Vec<_>, _> = py.detach(|| docs.iter().map(compile).collect());
-        let all = all.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let all = all.map_err(value_error)?;
         let mut hooks: Vec<(HookName, Py<PyAny>)> = Vec::new();
         for (compiled, (_, given)) in all.iter().zip(kinds) {
             for step in compiled.hooks.names() {
@@ -285,7 +285,7 @@ impl PyMachinery {
                 hooks.push(((compiled.group.to_string(), compiled.kind.to_string(), step), hook.unbind()));
             }
         }
-        let all = CompiledKind::link(all).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let all = CompiledKind::link(all).map_err(value_error)?;
         lock(&self.hooks.queue.hooks).extend(hooks);
         self.machinery.add_kinds(all);
         Ok(())
@@ -315,7 +315,7 @@ impl PyMachinery {
             true
         };
         let visited = self.machinery.store().visit(KeySpace::Cluster, &from, &to, None, visit);
-        visited.map_err(|error| PyValueError::new_err(error.to_string()))?;
+        visited.map_err(value_error)?;
         Ok(found)
     }
 
@@ -330,10 +330,11 @@ impl PyMachinery {
         registry.iter().map(row).collect()
     }
 
-    /// Processes one request and returns the complete response: (code, content type, body). The request skips
-    /// authentication and authorization. The GIL is released meanwhile. user: a name, or a name and its groups. term: a
-    /// write is refused unless this is still the leader's term; 0 for any. Raises KeyError for a kind that is not
-    /// served, and ValueError for an unknown verb or a watch (whose response never ends).
+    /// Processes one request without authentication or authorization, and returns (code, content type, body). Raises
+    /// KeyError for a kind that is not served, and ValueError for an unknown verb or a watch.
+    ///
+    /// - user: a name, or a name and its groups.
+    /// - term: a write is rejected unless this is still the leader's term. 0 accepts any term.
     #[allow(clippy::too_many_arguments)]
     #[pyo3(signature = (user, verb, group, version, plural, namespace = "", name = "", subresource = "", query = None, body = None, content_type = "application/json", accept = "application/json", term = 0))]
     fn handle<'py>(
@@ -403,8 +404,7 @@ impl PyMachinery {
         object: &Bound<'py, PyAny>,
     ) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
         let entry = self.entry(group, version, plural)?;
-        let decoded =
-            entry.compiled.decode(from_python(object)?).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let decoded = entry.compiled.decode(from_python(object)?).map_err(value_error)?;
         Ok((to_python(py, &decoded.value)?, decoded.unknown))
     }
 
@@ -433,10 +433,10 @@ impl PyMachinery {
         object: &Bound<'_, PyAny>,
     ) -> PyResult<Vec<Py<PyAny>>> {
         let entry = self.entry(group, version, plural)?;
-        field_errors(py, &entry.compiled.validate_create(&from_python(object)?))
+        field_errors_to_python(py, &entry.compiled.validate_create(&from_python(object)?))
     }
 
-    /// Field errors of a new state compared with the old one.
+    /// Returns the field errors of an update.
     #[allow(clippy::too_many_arguments)]
     #[pyo3(signature = (group, version, plural, new, old, subresource = ""))]
     fn validate_update(
@@ -451,7 +451,7 @@ impl PyMachinery {
     ) -> PyResult<Vec<Py<PyAny>>> {
         let entry = self.entry(group, version, plural)?;
         let (new, old) = (from_python(new)?, from_python(old)?);
-        field_errors(py, &entry.compiled.validate_update(&new, &old, Subresource::from_name(subresource)))
+        field_errors_to_python(py, &entry.compiled.validate_update(&new, &old, Subresource::from_name(subresource)))
     }
 
     /// The object with a patch applied. how: json, merge or strategic. Raises ValueError.
@@ -475,7 +475,7 @@ impl PyMachinery {
             "strategic" => strategic(&entry.compiled.types, entry.compiled.type_id, object, patch),
             other => return Err(PyValueError::new_err(format!("{other:?} is not a patch type"))),
         };
-        to_python(py, &patched.map_err(|error| PyValueError::new_err(error.to_string()))?)
+        to_python(py, &patched.map_err(value_error)?)
     }
 
     /// Server-side apply of a configuration to a live object ({} for none). Raises ValueError that names the conflicts.
@@ -498,11 +498,11 @@ impl PyMachinery {
         let now = SystemClock.wall();
         let applied = entry
             .with_schema(|schema| ownership::apply(schema, &live, &config, &manager, force, now))
-            .map_err(|error| PyValueError::new_err(error.to_string()))?;
+            .map_err(value_error)?;
         to_python(py, &applied)
     }
 
-    /// (columnDefinitions, cells of one object).
+    /// Returns the kind's column definitions and the object's cells.
     fn table<'py>(
         &self,
         py: Python<'py>,
@@ -519,7 +519,6 @@ impl PyMachinery {
     }
 }
 
-/// Adds the class to the module.
 pub fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<PyMachinery>()
 }

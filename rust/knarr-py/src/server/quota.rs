@@ -10,10 +10,10 @@ use pyo3::prelude::*;
 
 use crate::runtime::runtime;
 use crate::server::machinery::PyMachinery;
-use crate::storage::records::conditional;
+use crate::storage::records::build_txn;
 use crate::storage::store::Store;
 
-/// One record for each master, by its name.
+/// The key prefix of the records. Each master has one, under its name.
 const RECORDS: &str = "knarr/quota/";
 const RECORDS_END: &str = "knarr/quota0";
 
@@ -50,7 +50,7 @@ impl Quota {
         ])
     }
 
-    /// The masters' records as this member has them. Needs no leader. Raises OSError.
+    /// Returns this member's copy of the masters' records, even without a leader. Raises OSError.
     fn published(&self, py: Python<'_>) -> PyResult<BTreeMap<String, String>> {
         let (from, to) = (RECORDS.as_bytes(), RECORDS_END.as_bytes());
         let read = py.detach(|| self.store.get().raw().range(KeySpace::Cluster, from, to, None, 0));
@@ -61,14 +61,13 @@ impl Quota {
 
     /// Writes a master's record, or deletes it. Raises OSError.
     fn publish(&self, py: Python<'_>, name: &str, value: Option<String>) -> PyResult<()> {
-        let txn = conditional(vec![(format!("{RECORDS}{name}").into(), value.map(Into::into))], Vec::new());
+        let txn = build_txn(vec![(format!("{RECORDS}{name}").into(), value.map(Into::into))], Vec::new());
         let runtime = runtime()?;
         let written = py.detach(|| runtime.block_on(self.store.get().raw().txn(txn)));
         written.map(drop).map_err(|error| PyOSError::new_err(error.to_string()))
     }
 }
 
-/// Adds the class to the module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Quota>()
 }

@@ -11,26 +11,73 @@ use knarr_base::BoxFuture;
 use knarr_gateway::cold::{ColdBody, ColdHandler, ColdReply, ColdRequest, Reads, Reservation, ThreadShares};
 use parking_lot::Mutex;
 use pyo3::prelude::*;
+use pyo3::types::PyBytes;
 use tokio::sync::oneshot;
 
+use crate::errors::format_exception;
 use crate::runtime::start_thread;
-use crate::server::gateway::{PyColdRequest, describe};
 use crate::server::response_stream::ResponseStream;
+use crate::server::user::PyUser;
 
-/// Those of the shares, and some for the requests that handlers send to their own server.
+/// The threads that users share, plus a reserve for requests that handlers send to their own server.
 const COLD_THREADS: usize = ThreadShares::THREADS as usize + 16;
 
 thread_local! {
     static CALLS_HANDLERS: Cell<bool> = const { Cell::new(false) };
 }
 
-type Answer = oneshot::Sender<Result<ColdReply, String>>;
+type ReplySender = oneshot::Sender<Result<ColdReply, String>>;
+
+/// A request for a cold route or a node's path.
+#[pyclass(frozen, module = "knarr._core", name = "ColdRequest")]
+pub(crate) struct PyColdRequest(pub(crate) ColdRequest);
+
+#[pymethods]
+impl PyColdRequest {
+    #[getter]
+    fn user(&self) -> PyUser {
+        PyUser(self.0.user.clone())
+    }
+
+    #[getter]
+    fn method(&self) -> &str {
+        &self.0.method
+    }
+
+    #[getter]
+    fn path(&self) -> &str {
+        &self.0.path
+    }
+
+    /// The parts of the path that the pattern names.
+    #[getter]
+    fn params(&self) -> BTreeMap<String, String> {
+        self.0.params.iter().cloned().collect()
+    }
+
+    /// Decoded query pairs, in order.
+    #[getter]
+    fn query(&self) -> Vec<(String, String)> {
+        self.0.query.clone()
+    }
+
+    /// Headers with lower-case names, without credentials.
+    #[getter]
+    fn headers(&self) -> BTreeMap<String, String> {
+        self.0.headers.iter().cloned().collect()
+    }
+
+    #[getter]
+    fn body<'py>(&self, py: Python<'py>) -> Bound<'py, PyBytes> {
+        PyBytes::new(py, &self.0.body)
+    }
+}
 
 /// One call of a Python handler.
 struct Job {
     handler: Arc<Py<PyAny>>,
     request: ColdRequest,
-    answer: Answer,
+    answer: ReplySender,
     /// Held until the handler has returned, even if its client has left.
     share: Option<Reservation>,
 }
@@ -70,7 +117,7 @@ impl Handlers {
                 let Ok(Job { handler, request, answer, share }) = next else { return };
                 let result = Python::attach(|py| match answer.is_closed() {
                     true => Err("the client has left".to_owned()),
-                    false => run_job(py, &handler, request).map_err(|error| describe(py, &error)),
+                    false => run_job(py, &handler, request).map_err(|error| format_exception(py, &error)),
                 });
                 open.fetch_sub(1, Ordering::Relaxed);
                 drop(share);
@@ -82,7 +129,7 @@ impl Handlers {
         Ok(())
     }
 
-    /// Errors: why there will be no response.
+    /// Queues a job. The error says why it will get no response.
     fn send(&self, job: Job) -> Result<(), String> {
         let threads = self.threads.load(Ordering::Relaxed);
         if self.open.fetch_add(1, Ordering::Relaxed) >= threads && threads < COLD_THREADS {

@@ -1,4 +1,4 @@
-//! `User`: who makes a request, in both directions between the core and Python.
+//! `User`: converts the user of a request between the core and Python.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl PyUser {
 }
 
 /// Reads any object with the attributes name, uid, groups and extra.
-pub(crate) fn user_of(object: &Bound<'_, PyAny>) -> PyResult<User> {
+pub(crate) fn extract_user(object: &Bound<'_, PyAny>) -> PyResult<User> {
     if let Ok(user) = object.cast::<PyUser>() {
         return Ok(User::clone(&user.get().0));
     }

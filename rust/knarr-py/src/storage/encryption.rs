@@ -8,36 +8,37 @@ use knarr_base::Revision;
 use knarr_encryption::{EncryptedStore, Key, Keyring};
 use knarr_store::{Change, KeySpace, Sink, Store as _, StoreError};
 use parking_lot::{Condvar, Mutex};
-use pyo3::exceptions::{PyOSError, PyValueError};
+use pyo3::exceptions::PyOSError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::errors::value_error;
 use crate::runtime::runtime;
-use crate::storage::records::conditional;
+use crate::storage::records::build_txn;
 use crate::storage::store::Store;
 
 const SPACE: KeySpace = KeySpace::Cluster;
 const RECORDS: &str = "knarr/encryption/";
 const RECORDS_END: &str = "knarr/encryption0";
 
-/// Records that one of [`RECORDS`] has changed.
+/// Wakes the waiting thread when a key below [`RECORDS`] changes.
 #[derive(Default)]
-struct Signal {
+struct ChangeSignal {
     raised: Mutex<bool>,
     changed: Condvar,
 }
 
-impl Signal {
-    fn raise(&self) {
+impl ChangeSignal {
+    fn notify(&self) {
         *self.raised.lock() = true;
         self.changed.notify_all();
     }
 }
 
-impl Sink for Signal {
+impl Sink for ChangeSignal {
     fn changes(&self, _space: KeySpace, _revision: Revision, changes: &[Change]) {
         if changes.iter().any(|change| change.key.starts_with(RECORDS.as_bytes())) {
-            self.raise();
+            self.notify();
         }
     }
 }
@@ -46,10 +47,10 @@ impl Sink for Signal {
 #[pyclass(frozen, module = "knarr._core")]
 struct Encryption {
     store: Arc<EncryptedStore>,
-    signal: Arc<Signal>,
+    signal: Arc<ChangeSignal>,
 }
 
-fn failed(error: StoreError) -> PyErr {
+fn store_error(error: StoreError) -> PyErr {
     PyOSError::new_err(error.to_string())
 }
 
@@ -57,7 +58,7 @@ fn failed(error: StoreError) -> PyErr {
 impl Encryption {
     #[new]
     fn new(store: PyRef<'_, Store>) -> Self {
-        let signal = Arc::new(Signal::default());
+        let signal = Arc::new(ChangeSignal::default());
         store.raw().subscribe(signal.clone());
         Self { store: store.encrypt(), signal }
     }
@@ -74,7 +75,7 @@ impl Encryption {
 
     #[staticmethod]
     fn keyring(py: Python<'_>, current: Key, others: Vec<Key>) -> PyResult<Bound<'_, PyBytes>> {
-        Ok(PyBytes::new(py, &EncryptedStore::keyring(&current, &others).map_err(failed)?))
+        Ok(PyBytes::new(py, &EncryptedStore::keyring(&current, &others).map_err(store_error)?))
     }
 
     #[staticmethod]
@@ -92,13 +93,13 @@ impl Encryption {
     }
 
     fn census(&self, py: Python<'_>) -> PyResult<BTreeMap<String, u64>> {
-        py.detach(|| self.store.census()).map_err(failed)
+        py.detach(|| self.store.census()).map_err(store_error)
     }
 
     fn rewrite(&self, py: Python<'_>, id: &str, limit: usize) -> PyResult<usize> {
         let runtime = runtime()?;
         let rewrite = async {
-            // All are started before the first is awaited, so that they share a sync.
+            // All transactions start before the first is awaited, so that they share one fsync.
             let running: Vec<_> = self.store.rewrites(id, limit)?.into_iter().map(|txn| self.store.txn(txn)).collect();
             let count = running.len();
             for txn in running {
@@ -106,17 +107,17 @@ impl Encryption {
             }
             Ok(count)
         };
-        py.detach(|| runtime.block_on(rewrite)).map_err(failed)
+        py.detach(|| runtime.block_on(rewrite)).map_err(store_error)
     }
 
     fn barrier(&self, py: Python<'_>) -> PyResult<()> {
         let runtime = runtime()?;
-        py.detach(|| runtime.block_on(self.store.barrier())).map(|_| ()).map_err(failed)
+        py.detach(|| runtime.block_on(self.store.barrier())).map(|_| ()).map_err(store_error)
     }
 
     fn records<'py>(&self, py: Python<'py>) -> PyResult<BTreeMap<String, (Bound<'py, PyBytes>, u64)>> {
         let read = py.detach(|| self.store.range(SPACE, RECORDS.as_bytes(), RECORDS_END.as_bytes(), None, 0));
-        let records = read.map_err(failed)?.0.records.into_iter().map(|(path, record)| {
+        let records = read.map_err(store_error)?.0.records.into_iter().map(|(path, record)| {
             let name = String::from_utf8_lossy(&path[RECORDS.len()..]).into_owned();
             (name, (PyBytes::new(py, &record.value), record.mod_revision.0))
         });
@@ -130,16 +131,16 @@ impl Encryption {
         expect: BTreeMap<String, u64>,
     ) -> PyResult<bool> {
         let path = |name: String| format!("{RECORDS}{name}").into_bytes();
-        let txn = conditional(
+        let txn = build_txn(
             values.into_iter().map(|(name, value)| (path(name), Some(value))).collect(),
             expect.into_iter().map(|(name, revision)| (path(name), revision)).collect(),
         );
         let runtime = runtime()?;
-        Ok(py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(failed)?.succeeded)
+        Ok(py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(store_error)?.succeeded)
     }
 
     fn wait(&self, py: Python<'_>, seconds: f64) -> PyResult<()> {
-        let limit = Duration::try_from_secs_f64(seconds).map_err(|error| PyValueError::new_err(error.to_string()))?;
+        let limit = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
         py.detach(|| {
             let mut raised = self.signal.raised.lock();
             if !*raised {
@@ -151,7 +152,7 @@ impl Encryption {
     }
 
     fn wake(&self) {
-        self.signal.raise();
+        self.signal.notify();
     }
 }
 

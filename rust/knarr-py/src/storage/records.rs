@@ -11,21 +11,22 @@ use pyo3::exceptions::{PyConnectionError, PyKeyError, PyTimeoutError, PyValueErr
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
+use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::storage::store::Store;
 
 const SPACE: KeySpace = KeySpace::Cluster;
 /// The interval in which a waiting watcher checks for signals to the interpreter.
-const SLEEP_MAX: Duration = Duration::from_millis(200);
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Wakes watchers. They read the changes from the store's history, so a slow one blocks nothing.
 #[derive(Default)]
-struct Bell {
+struct ChangeSignal {
     revision: Mutex<Revision>,
     rung: Condvar,
 }
 
-impl Sink for Bell {
+impl Sink for ChangeSignal {
     fn changes(&self, space: KeySpace, revision: Revision, _changes: &[Change]) {
         if space == SPACE {
             *self.revision.lock() = revision;
@@ -37,16 +38,16 @@ impl Sink for Bell {
 /// A record: key, value, revision of its last change.
 type Row<'py> = (Bound<'py, PyBytes>, Bound<'py, PyBytes>, u64);
 /// A change: revision, key, value (None: deleted).
-type Changed<'py> = (u64, Bound<'py, PyBytes>, Option<Bound<'py, PyBytes>>);
+type ChangeRow<'py> = (u64, Bound<'py, PyBytes>, Option<Bound<'py, PyBytes>>);
 
 /// Records(store): a program's own data in a store.
 #[pyclass(frozen, module = "knarr._core")]
 struct Records {
     store: Arc<dyn knarr_store::Store>,
-    bell: Arc<Bell>,
+    signal: Arc<ChangeSignal>,
 }
 
-fn error(error: StoreError) -> PyErr {
+fn store_error(error: StoreError) -> PyErr {
     let text = error.to_string();
     match error {
         StoreError::NoLeader => PyConnectionError::new_err(text),
@@ -56,8 +57,8 @@ fn error(error: StoreError) -> PyErr {
     }
 }
 
-/// The transaction of [`Records::change`].
-pub(crate) fn conditional(changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, expect: Vec<(Vec<u8>, u64)>) -> Txn {
+/// Builds a transaction that makes `changes` if the keys in `expect` have the given revisions.
+pub(crate) fn build_txn(changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, expect: Vec<(Vec<u8>, u64)>) -> Txn {
     let compare = |(key, revision): (Vec<u8>, u64)| Compare::ModRevision {
         key: key.into(),
         op: Cmp::Equal,
@@ -79,10 +80,10 @@ pub(crate) fn conditional(changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, expect: Vec<
 impl Records {
     #[new]
     fn new(store: PyRef<'_, Store>) -> Self {
-        let (store, bell) = (store.inner(), Arc::new(Bell::default()));
-        *bell.revision.lock() = store.revision(SPACE);
-        store.subscribe(bell.clone());
-        Self { store, bell }
+        let (store, signal) = (store.inner(), Arc::new(ChangeSignal::default()));
+        *signal.revision.lock() = store.revision(SPACE);
+        store.subscribe(signal.clone());
+        Self { store, signal }
     }
 
     /// Makes all `changes` (key, and value or None to delete) atomically, if every key of `expect` was last changed in
@@ -94,9 +95,9 @@ impl Records {
         changes: Vec<(Vec<u8>, Option<Vec<u8>>)>,
         expect: Vec<(Vec<u8>, u64)>,
     ) -> PyResult<Option<u64>> {
-        let txn = conditional(changes, expect);
+        let txn = build_txn(changes, expect);
         let runtime = runtime()?;
-        let outcome = py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(error)?;
+        let outcome = py.detach(|| runtime.block_on(self.store.txn(txn))).map_err(store_error)?;
         Ok(outcome.succeeded.then_some(outcome.revision.0))
     }
 
@@ -109,7 +110,7 @@ impl Records {
                 runtime.block_on(self.store.barrier())?;
                 self.store.range(SPACE, start, end, None, 0)
             })
-            .map_err(error)?;
+            .map_err(store_error)?;
         let row = |(key, record): &(Bytes, Arc<knarr_store::Record>)| {
             (PyBytes::new(py, key), PyBytes::new(py, &record.value), record.mod_revision.0)
         };
@@ -126,21 +127,21 @@ impl Records {
         start: &[u8],
         end: &[u8],
         seconds: f64,
-    ) -> PyResult<(Vec<Changed<'py>>, u64)> {
-        let wait = Duration::try_from_secs_f64(seconds).map_err(|error| PyValueError::new_err(error.to_string()))?;
+    ) -> PyResult<(Vec<ChangeRow<'py>>, u64)> {
+        let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
         let begun = Instant::now();
         let mut after = Revision(after);
         loop {
             let found = py.detach(|| {
-                let mut revision = self.bell.revision.lock();
+                let mut revision = self.signal.revision.lock();
                 if *revision <= after {
-                    let left = wait.saturating_sub(begun.elapsed()).min(SLEEP_MAX);
-                    self.bell.rung.wait_for(&mut revision, left);
+                    let left = wait.saturating_sub(begun.elapsed()).min(SIGNAL_INTERVAL);
+                    self.signal.rung.wait_for(&mut revision, left);
                 }
                 drop(revision);
                 self.store.history(SPACE, after.next())
             });
-            let mut found = found.map_err(error)?;
+            let mut found = found.map_err(store_error)?;
             after = found.last().map_or(after, |last| last.revision);
             found.retain(|change| &change.key[..] >= start && (end.is_empty() || &change.key[..] < end));
             if found.is_empty() && begun.elapsed() < wait {
@@ -156,7 +157,6 @@ impl Records {
     }
 }
 
-/// Adds the class to the module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Records>()
 }

@@ -20,17 +20,17 @@ use crate::runtime::runtime;
 /// A member's store. `Store.open(path)` or `Store.connect(...)`; `close()` closes it for everybody who uses it.
 #[pyclass(frozen, module = "knarr._core")]
 pub struct Store {
-    inner: Inner,
+    inner: Backend,
     encrypted: OnceLock<Arc<EncryptedStore>>,
 }
 
-enum Inner {
+enum Backend {
     Embedded(Arc<LocalStore>),
     Etcd(Arc<EtcdStore>),
 }
 
 impl Store {
-    /// The store for the bindings that use it. After [`Store::encrypt`], it encrypts and decrypts Secrets.
+    /// Returns the store that other bindings use. After [`Store::encrypt`], it encrypts and decrypts Secrets.
     pub(crate) fn inner(&self) -> Arc<dyn knarr_store::Store> {
         match self.encrypted.get() {
             Some(store) => store.clone(),
@@ -42,34 +42,33 @@ impl Store {
         self.encrypted.get_or_init(|| Arc::new(EncryptedStore::new(self.raw()))).clone()
     }
 
-    /// The store with its values as they are stored.
+    /// Returns the store without the encryption layer.
     pub(crate) fn raw(&self) -> Arc<dyn knarr_store::Store> {
         match &self.inner {
-            Inner::Embedded(store) => store.clone(),
-            Inner::Etcd(store) => store.clone(),
+            Backend::Embedded(store) => store.clone(),
+            Backend::Etcd(store) => store.clone(),
         }
     }
 
     pub(crate) fn set_bounds(&self, bounds: Bounds) {
         match &self.inner {
-            Inner::Embedded(store) => store.set_bounds(bounds),
-            Inner::Etcd(store) => store.set_history_bytes_max(bounds.history_bytes_max),
+            Backend::Embedded(store) => store.set_bounds(bounds),
+            Backend::Etcd(store) => store.set_history_bytes_max(bounds.history_bytes_max),
         }
     }
 
-    /// The embedded store, for calls that only it has.
+    /// Returns the embedded store. Fails with an external etcd.
     fn embedded(&self) -> PyResult<&Arc<LocalStore>> {
         match &self.inner {
-            Inner::Embedded(store) => Ok(store),
-            Inner::Etcd(_) => {
+            Backend::Embedded(store) => Ok(store),
+            Backend::Etcd(_) => {
                 Err(PyValueError::new_err("the masters of a cluster on etcd join and leave by themselves"))
             }
         }
     }
 }
 
-/// The settings for an etcd, as `Store.connect` gets them.
-fn etcd_of(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options> {
+fn parse_etcd_options(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options> {
     let item = |name: &str| {
         let missing = || PyValueError::new_err(format!("etcd lacks {name:?}"));
         etcd.get_item(name)?.ok_or_else(missing)
@@ -83,8 +82,7 @@ fn etcd_of(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options> {
     Ok(knarr_etcd::Options { known, tls: tls.map(|(ca, client)| knarr_etcd::TlsFiles { ca, client }), ..options })
 }
 
-/// The group settings from `Store.open`.
-fn member_of(member: &Bound<'_, PyDict>) -> PyResult<members::Options> {
+fn parse_member_options(member: &Bound<'_, PyDict>) -> PyResult<members::Options> {
     let item = |name: &str| {
         let missing = || PyValueError::new_err(format!("member lacks {name:?}"));
         member.get_item(name)?.ok_or_else(missing)
@@ -108,12 +106,12 @@ fn member_of(member: &Bound<'_, PyDict>) -> PyResult<members::Options> {
 
 #[pymethods]
 impl Store {
-    /// Opens or creates the store in directory `path`.
+    /// Opens or creates the store in directory `path`. Raises OSError if it is in use, has lost data or is damaged.
     ///
-    /// fsync False: acknowledge before data is durable. member: the settings for a group of several (name, address,
-    /// tls, legacy_tls, invitation, addresses). level: the feature level to use, for tests of upgrades. checkpoint: the
-    /// cluster, the member and an entry that the directory must hold. Raises OSError with one line: it is in use by
-    /// another process, has lost data, or is damaged, with file and offset.
+    /// - fsync: if False, writes are acknowledged before they are durable.
+    /// - member: the Raft settings (name, address, tls, legacy_tls, invitation, addresses).
+    /// - level: the feature level, for tests of upgrades.
+    /// - checkpoint: the cluster, member and log entry that the directory must contain.
     #[staticmethod]
     #[pyo3(signature = (path, fsync = true, member = None, level = None, checkpoint = None))]
     fn open(
@@ -124,7 +122,8 @@ impl Store {
         level: Option<u32>,
         checkpoint: Option<(u64, u64, u64)>,
     ) -> PyResult<Self> {
-        let mut options = Options { fsync, member: member.map(member_of).transpose()?, ..Options::default() };
+        let mut options =
+            Options { fsync, member: member.map(parse_member_options).transpose()?, ..Options::default() };
         options.checkpoint = checkpoint.map(|(cluster, member, applied)| Checkpoint {
             cluster,
             member: MemberId(member),
@@ -132,25 +131,27 @@ impl Store {
         });
         options.level = level.unwrap_or(options.level);
         let inner = py.detach(|| LocalStore::open(path, options)).map_err(open_error)?;
-        Ok(Self { inner: Inner::Embedded(inner), encrypted: OnceLock::new() })
+        Ok(Self { inner: Backend::Embedded(inner), encrypted: OnceLock::new() })
     }
 
-    /// Opens the store in an external etcd.
+    /// Opens the store in an external etcd. Raises OSError. `etcd` has these keys:
     ///
-    /// etcd: members (a list of HOST:PORT), tls (None, or the CA's file and None or the files of a client certificate
-    /// and its key), prefix, cluster (its id), known (whether its data must be there), name and address of this master. Raises OSError with one line.
+    /// - members, prefix: etcd's addresses as HOST:PORT, and the key prefix.
+    /// - tls: None, or (ca_file, client), where client is None or (certificate_file, key_file).
+    /// - cluster, known: the cluster's id, and whether its data must already exist.
+    /// - name, address: those of this master.
     #[staticmethod]
     fn connect(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<Self> {
-        let options = etcd_of(etcd)?;
+        let options = parse_etcd_options(etcd)?;
         let opened = py.detach(|| EtcdStore::open(options)).map_err(|error| PyOSError::new_err(error.to_string()))?;
-        Ok(Self { inner: Inner::Etcd(opened), encrypted: OnceLock::new() })
+        Ok(Self { inner: Backend::Etcd(opened), encrypted: OnceLock::new() })
     }
 
     /// Checks whether `connect` would succeed, without writing anything. An empty cluster stands for a new one. Raises
     /// OSError with one line.
     #[staticmethod]
     fn check(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<()> {
-        let options = etcd_of(etcd)?;
+        let options = parse_etcd_options(etcd)?;
         py.detach(|| EtcdStore::check(&options)).map_err(|error| PyOSError::new_err(error.to_string()))
     }
 
@@ -158,14 +159,13 @@ impl Store {
     /// number of records, the revision of the copy, and whether the records have kept theirs. Raises OSError with one
     /// line.
     fn copy(&self, py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<(u64, u64, bool)> {
-        let (options, store) = (etcd_of(etcd)?, self.raw());
+        let (options, store) = (parse_etcd_options(etcd)?, self.raw());
         let copied = py.detach(|| knarr_etcd::copy(&*store, &options));
         let copied = copied.map_err(|error| PyOSError::new_err(error.to_string()))?;
         Ok((copied.records, copied.revision.0, copied.kept))
     }
 
-    /// The key of the first record that this store and another one do not have in common; None if there is none. Raises
-    /// OSError.
+    /// Returns the first key at which two stores differ, or None. Raises OSError.
     fn difference(&self, py: Python<'_>, other: &Self) -> PyResult<Option<String>> {
         let (store, other) = (self.raw(), other.raw());
         py.detach(|| knarr_etcd::difference(&*store, &*other)).map_err(|error| PyOSError::new_err(error.to_string()))
@@ -174,7 +174,7 @@ impl Store {
     /// The members of the external etcd, each with address, healthy, leads, version, bytes, problem. None for an
     /// embedded store.
     fn etcd<'py>(&self, py: Python<'py>) -> PyResult<Option<Vec<Bound<'py, PyDict>>>> {
-        let Inner::Etcd(store) = &self.inner else { return Ok(None) };
+        let Backend::Etcd(store) = &self.inner else { return Ok(None) };
         let runtime = runtime()?;
         let members = py.detach(|| runtime.block_on(store.members()));
         let described = |member: knarr_etcd::Member| {
@@ -199,8 +199,8 @@ impl Store {
     /// Finishes pending proposals and releases the directory. Does nothing if already closed.
     fn close(&self, py: Python<'_>) {
         py.detach(|| match &self.inner {
-            Inner::Embedded(store) => store.close(),
-            Inner::Etcd(store) => store.close(),
+            Backend::Embedded(store) => store.close(),
+            Backend::Etcd(store) => store.close(),
         });
     }
 
@@ -208,7 +208,7 @@ impl Store {
     fn standing<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let store = self.inner();
         let (standing, removed) = py.detach(|| {
-            let removed = if let Inner::Embedded(store) = &self.inner { store.removed() } else { false };
+            let removed = if let Backend::Embedded(store) = &self.inner { store.removed() } else { false };
             (store.standing(), removed)
         });
         let dict = PyDict::new(py);
@@ -220,7 +220,7 @@ impl Store {
         dict.set_item("alone", standing.alone)?;
         dict.set_item("removed", removed)?;
         dict.set_item("level", standing.level)?;
-        if let Inner::Embedded(store) = &self.inner {
+        if let Backend::Embedded(store) = &self.inner {
             let (applied, lost_entry) = py.detach(|| (store.applied(), store.lost_entry()));
             dict.set_item("applied", applied.0)?;
             dict.set_item("lostEntry", lost_entry.map(|index| index.0))?;
@@ -232,8 +232,8 @@ impl Store {
     /// None if another member leads).
     fn members<'py>(&self, py: Python<'py>) -> PyResult<(String, Vec<Bound<'py, PyDict>>)> {
         let store = match &self.inner {
-            Inner::Embedded(store) => store,
-            Inner::Etcd(store) => {
+            Backend::Embedded(store) => store,
+            Backend::Etcd(store) => {
                 let described = |master: knarr_etcd::Master| {
                     let dict = PyDict::new(py);
                     dict.set_item("id", master.id.0)?;
@@ -262,7 +262,7 @@ impl Store {
             Ok(dict)
         };
         let members: PyResult<Vec<_>> = members.into_iter().map(described).collect();
-        Ok((cluster_id(membership.cluster), members?))
+        Ok((format_cluster_id(membership.cluster), members?))
     }
 
     /// Adds a member and returns the invitation with which its host opens its store. Raises ValueError if the name is
@@ -285,8 +285,8 @@ impl Store {
     /// Saves everything acknowledged so far to a new file with mode 0600, while writers continue. Raises OSError.
     fn save(&self, py: Python<'_>, to: PathBuf) -> PyResult<()> {
         Ok(py.detach(|| match &self.inner {
-            Inner::Embedded(store) => store.save(&to),
-            Inner::Etcd(store) => {
+            Backend::Embedded(store) => store.save(&to),
+            Backend::Etcd(store) => {
                 runtime()?.block_on(store.barrier()).map_err(std::io::Error::other)?;
                 if store.get(KeySpace::Cluster, KEYRING, None).is_ok_and(|keyring| keyring.is_some()) {
                     store.machine().require_level(knarr_store::LEVEL_ENCRYPTION);
@@ -302,14 +302,14 @@ impl Store {
         Ok(py.detach(|| {
             runtime.block_on(store.compact(KeySpace::Cluster, Revision(revision))).map_err(std::io::Error::other)?;
             match &self.inner {
-                Inner::Embedded(store) => store.purge(),
-                Inner::Etcd(_) => Ok(()),
+                Backend::Embedded(store) => store.purge(),
+                Backend::Etcd(_) => Ok(()),
             }
         })?)
     }
 
-    /// Makes an empty directory a store with the state from `save`, as the first member of a new group. Returns its id.
-    /// Raises OSError.
+    /// Restores a file from `save` into an empty directory, as the first member of a new group. Returns its id. Raises
+    /// OSError.
     #[staticmethod]
     #[pyo3(signature = (path, saved, name, address, skipped_revisions=0))]
     fn restore(
@@ -321,7 +321,7 @@ impl Store {
         skipped_revisions: u64,
     ) -> PyResult<String> {
         py.detach(|| LocalStore::restore(&path, &saved, name, address, skipped_revisions))
-            .map(cluster_id)
+            .map(format_cluster_id)
             .map_err(open_error)
     }
 
@@ -329,14 +329,14 @@ impl Store {
     /// its id. Raises OSError.
     #[staticmethod]
     fn recover(py: Python<'_>, path: PathBuf, name: &str, address: &str) -> PyResult<String> {
-        py.detach(|| LocalStore::recover(&path, name, address)).map(cluster_id).map_err(open_error)
+        py.detach(|| LocalStore::recover(&path, name, address)).map(format_cluster_id).map_err(open_error)
     }
 
     /// Metrics: counts since the start, and sizes in bytes, for each key space.
     fn stats<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let dict = PyDict::new(py);
         let usage = match &self.inner {
-            Inner::Embedded(store) => {
+            Backend::Embedded(store) => {
                 let stats = py.detach(|| store.stats());
                 dict.set_item("proposals", stats.proposals)?;
                 dict.set_item("entries", stats.entries)?;
@@ -347,7 +347,7 @@ impl Store {
                 dict.set_item("audit_failures", stats.audit_failures)?;
                 stats.usage
             }
-            Inner::Etcd(store) => {
+            Backend::Etcd(store) => {
                 let stats = py.detach(|| store.stats());
                 dict.set_item("proposals", stats.writes)?;
                 stats.usage
@@ -365,11 +365,11 @@ impl Store {
     }
 }
 
-fn cluster_id(cluster: u64) -> String {
+fn format_cluster_id(cluster: u64) -> String {
     format!("{cluster:016x}")
 }
 
-/// Damaged or lost data needs another cure than a disk that is full or a port that is taken, so it has `unusable` set.
+/// Sets `unusable` on the exception if data is damaged or lost, because that needs another remedy than a full disk.
 fn open_error(error: knarr_io::OpenError) -> PyErr {
     use knarr_replica::OpenError::{Log, Malformed};
     let unusable = match &error {
@@ -388,7 +388,6 @@ fn membership_error(error: knarr_io::MembershipError) -> PyErr {
     }
 }
 
-/// Adds the class to the module.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     m.add_class::<Store>()
 }

@@ -26,7 +26,7 @@ create_exception!(knarr._core, QuantityError, CodecError, "Not a quantity; apima
 /// Longer inputs are parsed without the GIL; for shorter ones, switching costs more than it saves.
 const DETACH_BYTES_MIN: usize = 4096;
 
-fn raise(error: Error) -> PyErr {
+fn codec_error(error: Error) -> PyErr {
     let text = error.to_string();
     match error {
         Error::Json { .. } => JsonError::new_err(text),
@@ -38,22 +38,21 @@ fn raise(error: Error) -> PyErr {
 }
 
 /// The data is nested too deeply, or contains a cycle.
-pub fn raise_too_deep() -> PyErr {
-    raise(Error::TooDeep)
+pub fn depth_error() -> PyErr {
+    codec_error(Error::TooDeep)
 }
 
-fn detached<T: Send>(py: Python<'_>, length: usize, work: impl Send + FnOnce() -> T) -> T {
+fn detach_if_large<T: Send>(py: Python<'_>, length: usize, work: impl Send + FnOnce() -> T) -> T {
     if length < DETACH_BYTES_MIN { work() } else { py.detach(work) }
 }
 
-/// The committed table, loaded at the first use (some milliseconds).
+/// Returns the table of API types. The first call loads it, which takes some milliseconds.
 pub fn types() -> Result<&'static Arc<TypeTable>, Error> {
     static TYPES: OnceLock<Result<Arc<TypeTable>, Error>> = OnceLock::new();
-    let load = || TypeTable::load(include_bytes!("../../../python/knarr/api/_tables/types.json.zz")).map(Arc::new);
+    let load = || TypeTable::load(include_bytes!("../../../../python/knarr/api/_tables/types.json.zz")).map(Arc::new);
     TYPES.get_or_init(load).as_ref().map_err(Clone::clone)
 }
 
-/// A value as Python objects.
 pub fn to_python<'py>(py: Python<'py>, value: &Value) -> PyResult<Bound<'py, PyAny>> {
     to_python_as(py, value, None)
 }
@@ -94,19 +93,19 @@ pub fn from_python(object: &Bound<'_, PyAny>) -> PyResult<Value> {
     convert(object, 0)
 }
 
-fn text<'a>(s: &'a Bound<'_, PyString>) -> PyResult<std::borrow::Cow<'a, str>> {
+fn to_text<'a>(s: &'a Bound<'_, PyString>) -> PyResult<std::borrow::Cow<'a, str>> {
     s.to_cow().map_err(|_| CodecError::new_err("a string with lone surrogates cannot be converted to JSON"))
 }
 
 fn convert(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
     if depth > json::DEPTH_MAX {
-        return Err(raise(Error::TooDeep));
+        return Err(codec_error(Error::TooDeep));
     }
     let items = |iter: &mut dyn Iterator<Item = Bound<'_, PyAny>>| {
         Ok(Value::List(iter.map(|i| convert(&i, depth + 1)).collect::<PyResult<_>>()?))
     };
     if let Ok(s) = object.cast::<PyString>() {
-        return Ok(Value::from(&*text(s)?));
+        return Ok(Value::from(&*to_text(s)?));
     }
     if let Ok(dict) = object.cast::<PyDict>() {
         let mut map = Map::with_capacity(dict.len());
@@ -114,7 +113,7 @@ fn convert(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
             let Ok(key) = k.cast::<PyString>() else {
                 return Err(PyTypeError::new_err(format!("keys are strings, not {}", k.get_type().name()?)));
             };
-            map.insert(&*text(key)?, convert(&v, depth + 1)?);
+            map.insert(&*to_text(key)?, convert(&v, depth + 1)?);
         }
         return Ok(Value::Map(map));
     }
@@ -149,9 +148,9 @@ fn convert(object: &Bound<'_, PyAny>, depth: usize) -> PyResult<Value> {
 }
 
 /// The bytes of a str, bytes, bytearray or memoryview argument.
-fn input(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
+fn to_bytes(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     if let Ok(s) = object.cast::<PyString>() {
-        return Ok(text(s)?.as_bytes().to_vec());
+        return Ok(to_text(s)?.as_bytes().to_vec());
     }
     if let Ok(b) = object.cast::<PyBytes>() {
         return Ok(b.as_bytes().to_vec());
@@ -159,21 +158,21 @@ fn input(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     object.extract::<Vec<u8>>().map_err(|_| PyTypeError::new_err("expected str or bytes"))
 }
 
-fn pair<'py>(py: Python<'py>, parsed: &Parsed) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
+fn parsed_to_python<'py>(py: Python<'py>, parsed: &Parsed) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
     Ok((to_python(py, &parsed.value)?, parsed.duplicates.clone()))
 }
 
 #[pyfunction]
 fn json_loads<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-    let data = input(data)?;
-    let parsed = detached(py, data.len(), || json::parse(&data)).map_err(raise)?;
+    let data = to_bytes(data)?;
+    let parsed = detach_if_large(py, data.len(), || json::parse(&data)).map_err(codec_error)?;
     to_python(py, &parsed.value)
 }
 
 #[pyfunction]
 fn json_parse<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
-    let data = input(data)?;
-    pair(py, &detached(py, data.len(), || json::parse(&data)).map_err(raise)?)
+    let data = to_bytes(data)?;
+    parsed_to_python(py, &detach_if_large(py, data.len(), || json::parse(&data)).map_err(codec_error)?)
 }
 
 #[pyfunction]
@@ -190,16 +189,16 @@ fn json_dumps<'py>(py: Python<'py>, value: &Bound<'py, PyAny>, indent: Option<us
 
 #[pyfunction]
 fn yaml_load_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Vec<Bound<'py, PyAny>>> {
-    let data = input(data)?;
-    let documents = detached(py, data.len(), || yaml::parse_all(&data)).map_err(raise)?;
+    let data = to_bytes(data)?;
+    let documents = detach_if_large(py, data.len(), || yaml::parse_all(&data)).map_err(codec_error)?;
     documents.iter().map(|d| to_python(py, &d.value)).collect()
 }
 
 #[pyfunction]
 fn yaml_parse_all<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Vec<(Bound<'py, PyAny>, Vec<String>)>> {
-    let data = input(data)?;
-    let documents = detached(py, data.len(), || yaml::parse_all(&data)).map_err(raise)?;
-    documents.iter().map(|d| pair(py, d)).collect()
+    let data = to_bytes(data)?;
+    let documents = detach_if_large(py, data.len(), || yaml::parse_all(&data)).map_err(codec_error)?;
+    documents.iter().map(|d| parsed_to_python(py, d)).collect()
 }
 
 /// A node of a YAML document as it is written.
@@ -250,12 +249,12 @@ impl YamlNode {
     }
 
     fn value<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyAny>> {
-        to_python(py, &self.0.read().map_err(raise)?.value)
+        to_python(py, &self.0.read().map_err(codec_error)?.value)
     }
 
     fn line_of(&self, path: Vec<Bound<'_, PyAny>>) -> PyResult<usize> {
         let step = |step: &Bound<'_, PyAny>| match step.cast::<PyString>() {
-            Ok(key) => Ok(yaml::Step::Key(text(key)?.into())),
+            Ok(key) => Ok(yaml::Step::Key(to_text(key)?.into())),
             Err(_) => step.extract().map(yaml::Step::Index),
         };
         Ok(self.0.line_of(&path.iter().map(step).collect::<PyResult<Vec<_>>>()?))
@@ -264,8 +263,8 @@ impl YamlNode {
 
 #[pyfunction]
 fn yaml_nodes(py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<Vec<YamlNode>> {
-    let data = input(data)?;
-    Ok(detached(py, data.len(), || yaml::nodes(&data)).map_err(raise)?.into_iter().map(YamlNode).collect())
+    let data = to_bytes(data)?;
+    Ok(detach_if_large(py, data.len(), || yaml::nodes(&data)).map_err(codec_error)?.into_iter().map(YamlNode).collect())
 }
 
 #[pyfunction]
@@ -273,10 +272,9 @@ fn yaml_dump(value: &Bound<'_, PyAny>) -> PyResult<String> {
     Ok(yaml::to_string(&from_python(value)?))
 }
 
-/// The type of a built-in kind.
-pub fn kind_of(api_version: &str, kind: &str) -> PyResult<knarr_value::TypeId> {
+pub fn find_kind_type(api_version: &str, kind: &str) -> PyResult<knarr_value::TypeId> {
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let found = types().map_err(raise)?.kind(group, version, kind);
+    let found = types().map_err(codec_error)?.kind(group, version, kind);
     found.ok_or_else(|| ProtobufError::new_err(format!("no kind {kind:?} is known in version {api_version:?}")))
 }
 
@@ -284,17 +282,17 @@ pub fn kind_of(api_version: &str, kind: &str) -> PyResult<knarr_value::TypeId> {
 fn protobuf_encode<'py>(py: Python<'py>, value: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     let value = from_python(value)?;
     let (api_version, kind) = (value.str_at(&["apiVersion"]), value.str_at(&["kind"]));
-    let id = kind_of(api_version, kind)?;
-    let raw = protobuf::encode(types().map_err(raise)?, id, &value).map_err(raise)?;
+    let id = find_kind_type(api_version, kind)?;
+    let raw = protobuf::encode(types().map_err(codec_error)?, id, &value).map_err(codec_error)?;
     Ok(PyBytes::new(py, &protobuf::wrap(api_version, kind, &raw)))
 }
 
 #[pyfunction]
 fn protobuf_decode<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyAny>> {
-    let data = input(data)?;
-    let envelope = protobuf::unwrap(&data).map_err(raise)?;
-    let id = kind_of(envelope.api_version, envelope.kind)?;
-    let value = protobuf::decode(types().map_err(raise)?, id, envelope.raw).map_err(raise)?;
+    let data = to_bytes(data)?;
+    let envelope = protobuf::unwrap(&data).map_err(codec_error)?;
+    let id = find_kind_type(envelope.api_version, envelope.kind)?;
+    let value = protobuf::decode(types().map_err(codec_error)?, id, envelope.raw).map_err(codec_error)?;
     let mut map: Map = [("kind", envelope.kind), ("apiVersion", envelope.api_version)].into_iter().collect();
     map.extend(value.as_map().cloned().unwrap_or_default());
     to_python(py, &Value::Map(map))
@@ -305,13 +303,13 @@ fn protobuf_decode<'py>(py: Python<'py>, data: &Bound<'py, PyAny>) -> PyResult<B
 #[derive(Clone, Copy)]
 pub struct PyQuantity(Quantity);
 
-/// Another amount, given as a Quantity, an int or a text.
-fn amount(object: &Bound<'_, PyAny>) -> PyResult<Quantity> {
+/// Converts a Quantity, an int or a string.
+fn to_quantity(object: &Bound<'_, PyAny>) -> PyResult<Quantity> {
     if let Ok(q) = object.cast::<PyQuantity>() {
         return Ok(q.get().0);
     }
     if let Ok(s) = object.cast::<PyString>() {
-        return Quantity::parse(&text(s)?).map_err(raise);
+        return Quantity::parse(&to_text(s)?).map_err(codec_error);
     }
     if object.is_instance_of::<PyInt>() && !object.is_instance_of::<PyBool>() {
         return Ok(Quantity::new(object.extract::<i64>()?));
@@ -323,10 +321,10 @@ fn amount(object: &Bound<'_, PyAny>) -> PyResult<Quantity> {
 impl PyQuantity {
     #[new]
     fn new(value: &Bound<'_, PyAny>) -> PyResult<Self> {
-        amount(value).map(PyQuantity)
+        to_quantity(value).map(PyQuantity)
     }
 
-    /// Thousandths.
+    /// Create a quantity from thousandths of a unit.
     #[staticmethod]
     fn from_milli(value: i64) -> Self {
         PyQuantity(Quantity::milli(value))
@@ -351,11 +349,11 @@ impl PyQuantity {
     }
 
     fn __add__(&self, other: &Bound<'_, PyAny>) -> PyResult<Self> {
-        Ok(PyQuantity(self.0.add(&amount(other)?)))
+        Ok(PyQuantity(self.0.add(&to_quantity(other)?)))
     }
 
     fn __sub__(&self, other: &Bound<'_, PyAny>) -> PyResult<Self> {
-        Ok(PyQuantity(self.0.sub(&amount(other)?)))
+        Ok(PyQuantity(self.0.sub(&to_quantity(other)?)))
     }
 
     fn __mul__(&self, n: i64) -> Self {
@@ -372,7 +370,7 @@ impl PyQuantity {
 
     fn __richcmp__(&self, other: &Bound<'_, PyAny>, op: pyo3::pyclass::CompareOp) -> PyResult<Py<PyAny>> {
         let py = other.py();
-        match amount(other) {
+        match to_quantity(other) {
             Ok(other) => Ok(PyBool::new(py, op.matches(self.0.cmp(&other))).to_owned().into_any().unbind()),
             Err(_) => Ok(py.NotImplemented()),
         }

@@ -4,18 +4,15 @@ use knarr_schema::custom::jsonpath::{self, Error};
 use knarr_schema::patch;
 use knarr_value::selector::Operator;
 use knarr_value::{LabelSelector, duration, formats};
-use pyo3::exceptions::{PyIndexError, PyKeyError, PyTypeError, PyValueError};
+use pyo3::exceptions::{PyIndexError, PyKeyError, PyTypeError};
 use pyo3::prelude::*;
 
-use crate::values::codec::{from_python, kind_of, to_python, types};
-
-fn invalid(error: impl std::fmt::Display) -> PyErr {
-    PyValueError::new_err(error.to_string())
-}
+use crate::errors::value_error;
+use crate::values::codec::{find_kind_type, from_python, to_python, types};
 
 #[pyfunction]
 fn selector_requirements(text: &str) -> PyResult<Vec<(String, &'static str, Vec<String>)>> {
-    let selector = LabelSelector::parse(text).map_err(invalid)?;
+    let selector = LabelSelector::parse(text).map_err(value_error)?;
     let requirements = selector.requirements().iter().map(|requirement| {
         let operator = match requirement.operator {
             Operator::In => "in",
@@ -35,12 +32,12 @@ fn selector_requirements(text: &str) -> PyResult<Vec<(String, &'static str, Vec<
 #[pyfunction]
 fn selector_matches(text: &str, labels: &Bound<'_, PyAny>) -> PyResult<bool> {
     let labels = from_python(labels)?;
-    Ok(LabelSelector::parse(text).map_err(invalid)?.matches(&labels))
+    Ok(LabelSelector::parse(text).map_err(value_error)?.matches(&labels))
 }
 
 #[pyfunction]
 fn duration_seconds(text: &str) -> PyResult<f64> {
-    Ok(duration::parse(text).map_err(invalid)? as f64 / 1e9)
+    Ok(duration::parse(text).map_err(value_error)? as f64 / 1e9)
 }
 
 #[pyfunction]
@@ -56,12 +53,12 @@ fn apply_patch<'py>(object: &Bound<'py, PyAny>, patch: &Bound<'py, PyAny>, how: 
         "json" => patch::json_patch(document, &changes),
         "merge" => patch::merge_patch_checked(document, changes),
         "strategic" => {
-            let id = kind_of(document.str_at(&["apiVersion"]), document.str_at(&["kind"]))?;
-            patch::strategic(types().map_err(invalid)?, id, document, changes)
+            let id = find_kind_type(document.str_at(&["apiVersion"]), document.str_at(&["kind"]))?;
+            patch::strategic(types().map_err(value_error)?, id, document, changes)
         }
-        _ => return Err(invalid(format!("{how:?} is not json, merge or strategic"))),
+        _ => return Err(value_error(format!("{how:?} is not json, merge or strategic"))),
     };
-    to_python(object.py(), &patched.map_err(invalid)?)
+    to_python(object.py(), &patched.map_err(value_error)?)
 }
 
 #[pyclass(frozen, module = "knarr._core")]
@@ -71,7 +68,7 @@ struct JsonPath(jsonpath::JsonPath);
 impl JsonPath {
     #[new]
     fn new(template: &str) -> PyResult<Self> {
-        jsonpath::JsonPath::template(template).map(Self).map_err(invalid)
+        jsonpath::JsonPath::template(template).map(Self).map_err(value_error)
     }
 
     fn find<'py>(&self, data: &Bound<'py, PyAny>, allow_missing: bool) -> PyResult<Vec<Vec<Bound<'py, PyAny>>>> {
@@ -81,7 +78,7 @@ impl JsonPath {
             Err(Error::OutOfBounds(message)) => Err(PyIndexError::new_err(message)),
             Err(Error::CannotSlice(value)) => Err(PyTypeError::new_err(("slice", to_python(py, value)?.unbind()))),
             Err(Error::CannotFilter(value)) => Err(PyTypeError::new_err(("filter", to_python(py, value)?.unbind()))),
-            Err(Error::Other(message)) => Err(invalid(message)),
+            Err(Error::Other(message)) => Err(value_error(message)),
         }
     }
 }
