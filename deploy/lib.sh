@@ -16,28 +16,48 @@ local_images() {
     if cmp -s $images.new $images; then rm $images.new; else mv $images.new $images; fi
 }
 
-# is_built: whether .venv has what the sources are
+# stamp_build: records the commit, the state of the tree and the commit's date, for `knarr --version` and /version.
+# Sources without a repository, such as an sdist, keep the record that they came with.
+stamp_build() {
+    [ -e .git ] && [ -w python/knarr ] || return 0
+    if [ -z "$(git --no-optional-locks status --porcelain 2>/dev/null)" ]; then tree=clean; else tree=dirty; fi
+    rm -f python/knarr/_build.txt # Another user's build may own it.
+    TZ=UTC git log -1 --no-show-signature --format="%H $tree %cd" --date=format-local:%Y-%m-%dT%H:%M:%SZ \
+        >python/knarr/_build.txt 2>/dev/null || true # Without git, the commit is unknown.
+}
+
+# is_built: whether the core in .venv is up to date
 is_built() {
-    [ -x .venv/bin/knarr ] && [ -e .venv/built ] &&
+    [ -x .venv/bin/knarr ] && [ -e .venv/built ] && [ "$(cat .venv/built)" = "${UNOPTIMIZED:-}" ] &&
         [ -z "$(find rust Cargo.toml Cargo.lock pyproject.toml python/knarr/__init__.py -newer .venv/built -type f | head -n1)" ]
 }
 
-# build: .venv with the dependencies and the core; nothing to do where nothing changed
+# unoptimized_options: prints cargo's options that compile the crates in $UNOPTIMIZED, and the bindings, quickly
+unoptimized_options() {
+    for crate in ${UNOPTIMIZED:+$UNOPTIMIZED knarr-py}; do
+        for setting in opt-level=0 incremental=true codegen-units=256; do
+            echo "--config=profile.release.package.$crate.$setting"
+        done
+    done
+}
+
+# build: installs the dependencies and the core into .venv, unless they are up to date
 build() {
+    stamp_build
     ! is_built || return 0
     need_rust
     need_python "$PWD/.cache/python"
     .venv/bin/pip --version >/dev/null 2>&1 || { say "making .venv"; "$PYTHON" -m venv .venv; }
-    say "building knarr (the first time takes about 15 minutes of CPU time)"
+    say "building knarr (the first time takes about 11 minutes of CPU time)"
     rm -f .venv/built
-    touch .venv/begun # what changes while it builds is built the next time
+    echo "${UNOPTIMIZED:-}" >.venv/begun # Its timestamp makes the next build see edits made during this one.
     # cargo sees only the pipe, and would hide its progress bar
     if [ -t 2 ]; then progress=always; else progress=never; fi
     {
         # into this .venv, whatever environment the caller has activated
         .venv/bin/pip install --disable-pip-version-check -q "$MATURIN_REQUIREMENT" &&
             env -u CONDA_PREFIX VIRTUAL_ENV="$PWD/.venv" CARGO_TERM_PROGRESS_WHEN=$progress CARGO_TERM_PROGRESS_WIDTH=80 \
-                .venv/bin/maturin develop --release --locked --extras s3 &&
+                .venv/bin/maturin develop --release --locked --extras s3 $(unoptimized_options) &&
             mv .venv/begun .venv/built
     } 2>&1 | tee .venv/build.log >&2
     [ -e .venv/built ] || fail "the build failed" "see .venv/build.log"

@@ -65,6 +65,7 @@ else
     staging=$(mktemp -d)
     trap 'rm -rf "$staging"' EXIT
     trap 'exit 130' INT TERM HUP
+    stamp_build
     maturin sdist --out "$out"
     for target in $targets; do
         flags=${RUSTFLAGS:-} profile=''

@@ -2,6 +2,7 @@
 # One command on a fresh machine: builds knarr, starts a cluster on this machine, runs a real workload and shows it.
 # usage: sh deploy/up.sh          BUILD_ONLY=1: stop after the build (.venv/bin/knarr)     DATA_DIR=D: where the cluster lies
 #        RUNTIME=docker: run pods on this machine's Docker, which is installed if it is missing
+#        UNOPTIMIZED="CRATE ...": compile these crates quickly, while you edit them
 set -eu
 cd "$(dirname "$0")/.."
 . deploy/lib.sh

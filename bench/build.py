@@ -1,0 +1,79 @@
+"""Compares the first build of this checkout's HEAD with that of a release, and times the loop of editing and testing.
+
+usage: python -m bench.build COMMIT      docs/compatibility.md has the commits of the releases
+
+Both are built from nothing in a temporary directory, which takes about 35 minutes of CPU time. Records the section
+`build` of the results. Only the CPU times are meaningful on a busy machine.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from bench.harness import report, results
+from bench.harness.results import KNARR, RELEASE, Figure, Origin
+from tests.support.programs import ROOT
+
+BUILD = "BUILD_ONLY=1 sh deploy/up.sh"
+REBUILD_AND_TEST = f"UNOPTIMIZED=knarr-kinds {BUILD} && .venv/bin/pytest tests/unit/apiserver/test_hooks.py"
+EDITED_FILE = "rust/knarr-kinds/src/namespace.rs"
+EDITED_TEXT = "this namespace may not be deleted"
+
+
+def run(command: str, checkout: Path) -> None:
+    """Run a shell command without any compiler cache that the caller has configured."""
+    environment = os.environ | {"CARGO_TARGET_DIR": str(checkout / "target"), "RUSTC_WRAPPER": "", "UNOPTIMIZED": ""}
+    subprocess.run(["sh", "-ec", command], cwd=checkout, env=environment, stdout=sys.stderr, check=True)
+
+
+def children_cpu_seconds() -> float:
+    times = os.times()
+    return times.children_user + times.children_system
+
+
+def measure_command(label: str, column: str, command: str, checkout: Path) -> list[Figure]:
+    cpu_before, start = children_cpu_seconds(), time.monotonic()
+    run(command, checkout)
+    return [
+        Figure(f"{label}, CPU time", "s", {column: children_cpu_seconds() - cpu_before}),
+        Figure(f"{label}, elapsed", "s", {column: time.monotonic() - start}),
+    ]
+
+
+def measure_build(commit: str, column: str, checkout: Path) -> list[Figure]:
+    checkout.mkdir()
+    archive = subprocess.check_output(["git", "archive", commit], cwd=ROOT)
+    subprocess.run(["tar", "-x"], input=archive, cwd=checkout, check=True)
+    return measure_command("first build", column, BUILD, checkout)
+
+
+def measure_edits(checkout: Path) -> list[Figure]:
+    run(".venv/bin/pip install -q -r tests/requirements.txt", checkout)
+    source = checkout / EDITED_FILE
+    assert EDITED_TEXT in source.read_text()
+    figures = []
+    for label in ("first edit of knarr-kinds and a test", "next edit and a test"):
+        source.write_text(source.read_text().replace(EDITED_TEXT, f"{EDITED_TEXT}!"))
+        figures += measure_command(label, KNARR, REBUILD_AND_TEST, checkout)
+    return figures
+
+
+def main(commit: str) -> None:
+    origin = Origin.now("python -m bench.build")
+    with tempfile.TemporaryDirectory(prefix="knarr-build-") as directory:
+        figures = measure_build("HEAD", KNARR, Path(directory, "head"))
+        figures += measure_edits(Path(directory, "head"))
+        figures += measure_build(commit, RELEASE, Path(directory, "release"))
+    print(report.table(results.merged(figures)))
+    results.record("build", figures, origin)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    main(sys.argv[1])
