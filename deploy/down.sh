@@ -10,7 +10,7 @@ data_dir=${DATA_DIR:-/var/lib/knarr}
 if [ -e "$data_dir/config.json" ]; then
     .venv/bin/knarr down --purge --yes --data-dir "$data_dir"
 elif ! said=$(.venv/bin/knarr down --purge --yes --data-dir "$data_dir" 2>&1); then
-    # nothing there is no error; another user's cluster, which looks the same from here, is
+    # A missing cluster is not an error, but another user's cluster, which this user cannot read, is one.
     case $said in *"holds no cluster"*) say "no cluster in $data_dir"; exit 0 ;; esac
     printf '%s\n' "$said" >&2
     exit 1

@@ -60,7 +60,7 @@ async def main(config: Config) -> None:
         print(await table(client, RESOURCES["Pod"], NAMESPACE))
     print(f"{url}\n")
     print(f"  export KUBECONFIG={shlex.quote(config.admin_kubeconfig)}\n")
-    # repeat the settings of up.sh
+    # The printed commands repeat the settings of up.sh.
     directory = "" if config.data_dir == default_data_dir() else shlex.quote(config.data_dir)
     print("Try next:")
     print("  .venv/bin/knarr get pods -o wide          # or kubectl")
@@ -99,10 +99,10 @@ async def available(client: HttpClient) -> str | None:
     if done:
         return None
     pods = await client.list(RESOURCES["Pod"], NAMESPACE, label_selector="app=hello")
-    return "; ".join([f"{ready} of {wanted}", *sorted({reason for pod in pods["items"] for reason in obstacles(pod)})])
+    return "; ".join([f"{ready} of {wanted}", *sorted({reason for pod in pods["items"] for reason in pending_reasons(pod)})])
 
 
-def obstacles(pod: dict[str, Any]) -> list[str]:
+def pending_reasons(pod: dict[str, Any]) -> list[str]:
     """Why a pod is not scheduled, or why its containers do not run."""
     status = pod.get("status", {})
     causes = [each for each in status.get("conditions", ()) if each.get("reason") == "Unschedulable"]
@@ -146,7 +146,7 @@ async def page_through_dns(client: HttpClient, url: str) -> str:
         phase = pod.get("status", {}).get("phase", "Pending")
         if phase == "Failed":
             raise failure(f"a pod could not fetch the page from the Service: {(await log()).strip() or 'no response'}")
-        return None if phase == "Succeeded" else "; ".join([phase, *obstacles(pod)])
+        return None if phase == "Succeeded" else "; ".join([phase, *pending_reasons(pod)])
 
     await waited("a pod has fetched the page by the Service's DNS name", ended)
     page = await log()
