@@ -99,7 +99,9 @@ async def available(client: HttpClient) -> str | None:
     if done:
         return None
     pods = await client.list(RESOURCES["Pod"], NAMESPACE, label_selector="app=hello")
-    return "; ".join([f"{ready} of {wanted}", *sorted({reason for pod in pods["items"] for reason in pending_reasons(pod)})])
+    return "; ".join(
+        [f"{ready} of {wanted}", *sorted({reason for pod in pods["items"] for reason in pending_reasons(pod)})]
+    )
 
 
 def pending_reasons(pod: dict[str, Any]) -> list[str]:
