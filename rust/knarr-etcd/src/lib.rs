@@ -12,11 +12,7 @@
 //! how a transaction is translated, `election.rs` how the masters agree on a leader, and `read_lease.rs` when a read
 //! need not ask etcd.
 
-/// Generated from proto/etcd.proto, for the crates `prost` and `tonic_prost`.
-#[allow(clippy::all, missing_docs, rust_2018_idioms)]
-mod api {
-    tonic::include_proto!("etcdserverpb");
-}
+mod api;
 mod client;
 mod connect;
 mod copy;

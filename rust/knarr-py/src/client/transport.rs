@@ -1,0 +1,596 @@
+//! `_core.Transport`: requests to any Kubernetes API server, with or without asyncio.
+//!
+//! Every method that waits takes `on`, a `Completions` and a future of its event loop. It then returns at once, with an
+//! object that can cancel the operation, and the future gets the result in the loop's next iteration. Without `on` the
+//! method blocks, with the interpreter detached, and returns the result.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{HeaderValue, Method};
+use knarr_base::BoxFuture;
+use knarr_client::{Answer, Call, Client, Config, Done, Error, Exec, Follow, Login, Observer, Socket, Stream};
+use knarr_value::{Value, json};
+use parking_lot::Mutex;
+use pyo3::exceptions::{PyTypeError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyDict, PyList, PyType};
+use tokio::task::AbortHandle;
+
+use crate::client::completions::{Completions, Item, Queue};
+use crate::client::plan;
+use crate::client::view::View;
+use crate::errors::value_error;
+use crate::runtime::runtime;
+use crate::values::codec::{from_python, to_python_as, types};
+
+/// The interval in which a blocking call checks whether the user has pressed Ctrl-C.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The Python callables that turn responses into objects and exceptions.
+pub struct Factories {
+    /// The class of objects, a subclass of dict.
+    object: Option<Py<PyType>>,
+    /// `fail(code, body, retry_after)` creates an exception.
+    fail: Py<PyAny>,
+}
+
+/// The result of one call.
+pub enum Outcome {
+    Nothing,
+    Flag(bool),
+    Bytes(Bytes),
+    Object(Value),
+    /// The objects in the complete lines of a stream.
+    Objects(Vec<Value>),
+    /// Name, uid and revision of the written object.
+    Written([Box<str>; 3]),
+    Plan(Vec<Done>),
+    Stream(Box<Stream>, bool),
+    Socket(Box<Socket>),
+    Channel(u8, Bytes),
+    Refused(Answer),
+    Failed(Error),
+}
+
+impl Outcome {
+    /// Converts a success to a Python object, and a failure to an exception.
+    pub fn into_python(self, py: Python<'_>, factories: &Arc<Factories>) -> PyResult<Py<PyAny>> {
+        let class = factories.object.as_ref().map(|class| class.bind(py));
+        Ok(match self {
+            Self::Nothing => py.None(),
+            Self::Flag(flag) => flag.into_pyobject(py)?.to_owned().into_any().unbind(),
+            Self::Bytes(bytes) => PyBytes::new(py, &bytes).into_any().unbind(),
+            Self::Object(value) => to_python_as(py, &value, class)?.unbind(),
+            Self::Objects(values) => {
+                let made = values.iter().map(|value| to_python_as(py, value, class)).collect::<PyResult<Vec<_>>>()?;
+                made.into_pyobject(py)?.unbind()
+            }
+            Self::Written([name, uid, revision]) => {
+                (&*name, &*uid, revision.parse::<u64>().unwrap_or(0)).into_pyobject(py)?.into_any().unbind()
+            }
+            Self::Plan(steps) => {
+                let made =
+                    steps.into_iter().map(|done| factories.step_result(py, done)).collect::<PyResult<Vec<_>>>()?;
+                made.into_pyobject(py)?.unbind()
+            }
+            Self::Stream(stream, lines) => {
+                let state = StreamState { stream: *stream, rest: Vec::new() };
+                let chunks =
+                    Chunks { state: Arc::new(tokio::sync::Mutex::new(state)), lines, factories: factories.clone() };
+                Py::new(py, chunks)?.into_any()
+            }
+            Self::Socket(socket) => {
+                Py::new(py, Channels { socket: Arc::from(socket), factories: factories.clone() })?.into_any()
+            }
+            Self::Channel(channel, data) => (channel, PyBytes::new(py, &data)).into_pyobject(py)?.into_any().unbind(),
+            Self::Refused(answer) => {
+                return Err(factories.exception(py, answer.code, &answer.body, answer.retry_after)?);
+            }
+            Self::Failed(Error::Refused { code, body }) => return Err(factories.exception(py, code, &body, None)?),
+            Self::Failed(error) => return Err(factories.exception(py, 0, error.to_string().as_bytes(), None)?),
+        })
+    }
+}
+
+impl Factories {
+    /// Converts the result of a plan's step to (name, uid, revision), an exception or None.
+    fn step_result(&self, py: Python<'_>, done: Done) -> PyResult<Py<PyAny>> {
+        Ok(match done {
+            Done::Written { name, uid, revision } => (&*name, &*uid, revision).into_pyobject(py)?.into_any().unbind(),
+            Done::Nothing => py.None(),
+            Done::Refused(answer) => {
+                self.exception(py, answer.code, &answer.body, answer.retry_after)?.into_value(py).into_any()
+            }
+            Done::Failed(error) => self.exception(py, 0, error.to_string().as_bytes(), None)?.into_value(py).into_any(),
+        })
+    }
+
+    fn exception(&self, py: Python<'_>, code: u16, body: &[u8], retry_after: Option<u64>) -> PyResult<PyErr> {
+        let made = self.fail.bind(py).call1((code, PyBytes::new(py, body), retry_after))?;
+        Ok(PyErr::from_value(made))
+    }
+}
+
+impl From<Result<Outcome, Error>> for Outcome {
+    fn from(result: Result<Outcome, Error>) -> Self {
+        result.unwrap_or_else(Self::Failed)
+    }
+}
+
+/// How the caller waits: in an event loop, or by blocking.
+pub type Waiter<'py> = Option<(PyRef<'py, Completions>, Py<PyAny>)>;
+
+/// Runs `work` on the runtime. With `on` it returns a `Pending` at once, and without it blocks for the result.
+pub fn run_call(
+    py: Python<'_>,
+    on: Waiter<'_>,
+    factories: &Arc<Factories>,
+    work: impl Future<Output = Outcome> + Send + 'static,
+) -> PyResult<Py<PyAny>> {
+    run_boxed(py, on, factories, Box::pin(work))
+}
+
+/// This function is not generic, so tokio's task code is compiled once for all calls.
+fn run_boxed(
+    py: Python<'_>,
+    on: Waiter<'_>,
+    factories: &Arc<Factories>,
+    work: BoxFuture<Outcome>,
+) -> PyResult<Py<PyAny>> {
+    if let Some((completions, future)) = on {
+        let (queue, factories) = (completions.queue.clone(), factories.clone());
+        let task = runtime()?.spawn(async move {
+            let outcome = work.await;
+            queue.push(Item::Result { future, make_result: Box::new(move |py| outcome.into_python(py, &factories)) });
+        });
+        return Ok(Py::new(py, Pending(task.abort_handle()))?.into_any());
+    }
+    let (sender, receiver) = std::sync::mpsc::sync_channel(1);
+    let task = runtime()?.spawn(async move {
+        // Sending fails only if the caller was interrupted.
+        let _ = sender.send(work.await);
+    });
+    let receiver = Mutex::new(receiver);
+    loop {
+        match py.detach(|| receiver.lock().recv_timeout(SIGNAL_INTERVAL)) {
+            Ok(outcome) => return outcome.into_python(py, factories),
+            Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {
+                if let Err(interrupted) = py.check_signals() {
+                    task.abort();
+                    return Err(interrupted);
+                }
+            }
+            Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => {
+                return Err(factories.exception(py, 0, b"the request ended without a response", None)?);
+            }
+        }
+    }
+}
+
+/// A call in progress.
+#[pyclass(frozen, module = "knarr._core")]
+struct Pending(AbortHandle);
+
+#[pymethods]
+impl Pending {
+    /// Cancel the call. A request that was already sent may still take effect.
+    fn cancel(&self) {
+        self.0.abort();
+    }
+}
+
+pub fn parse_header(text: &str) -> PyResult<HeaderValue> {
+    HeaderValue::from_str(text).map_err(|_| PyValueError::new_err(format!("{text:?} cannot be a header")))
+}
+
+/// The body of a request: bytes are used as they are, everything else is encoded as JSON.
+fn encode_body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
+    let Some(object) = object else { return Ok(Bytes::new()) };
+    if let Ok(bytes) = object.cast::<PyBytes>() {
+        return Ok(Bytes::copy_from_slice(bytes.as_bytes()));
+    }
+    Ok(Bytes::from(json::to_vec(&from_python(object)?)))
+}
+
+#[derive(Clone, Copy)]
+enum ResponseForm {
+    Bytes,
+    /// Like the previous form, but a redirect is an error too.
+    Success,
+    Object,
+    Written,
+}
+
+impl ResponseForm {
+    fn parse(text: &str) -> PyResult<Self> {
+        match text {
+            "bytes" => Ok(Self::Bytes),
+            "success" => Ok(Self::Success),
+            "object" => Ok(Self::Object),
+            "written" => Ok(Self::Written),
+            _ => Err(PyValueError::new_err(format!("{text:?} is not bytes, success, object or written"))),
+        }
+    }
+
+    fn read(self, answer: Answer) -> Outcome {
+        if answer.code >= if matches!(self, Self::Success) { 300 } else { 400 } {
+            return Outcome::Refused(answer);
+        }
+        let misread =
+            |error: knarr_value::Error| Outcome::Failed(Error::Broken(format!("the server's response: {error}")));
+        match self {
+            Self::Bytes | Self::Success => Outcome::Bytes(answer.body),
+            Self::Object => json::from_slice(&answer.body).map_or_else(misread, Outcome::Object),
+            Self::Written => json::from_slice(&answer.body).map_or_else(misread, |value| {
+                let text = |name: &str| value.str_at(&["metadata", name]).into();
+                Outcome::Written([text("name"), text("uid"), text("resourceVersion")])
+            }),
+        }
+    }
+}
+
+#[pyclass(frozen, module = "knarr._core")]
+pub struct Transport {
+    pub client: Client,
+    pub factories: Arc<Factories>,
+}
+
+fn parse_login(given: Option<&Bound<'_, PyDict>>) -> PyResult<Login> {
+    let Some(given) = given else { return Ok(Login::None) };
+    let text = |name: &str| -> PyResult<String> {
+        given.get_item(name)?.map_or_else(|| Ok(String::new()), |value| value.extract())
+    };
+    for (name, make) in [("token", Login::Token as fn(String) -> Login), ("file", Login::File), ("basic", Login::Basic)]
+    {
+        let value = text(name)?;
+        if !value.is_empty() {
+            return Ok(make(value));
+        }
+    }
+    let certificate = text("certificate")?;
+    if !certificate.is_empty() {
+        return Ok(Login::Certificate { certificate, key: text("key")? });
+    }
+    let command = text("command")?;
+    if command.is_empty() {
+        return Ok(Login::None);
+    }
+    let list = |name: &str| given.get_item(name)?.ok_or_else(|| PyTypeError::new_err(format!("exec needs {name}")));
+    Ok(Login::Exec(Exec {
+        command,
+        arguments: list("arguments")?.extract()?,
+        environment: list("environment")?.extract()?,
+        info: text("info")?,
+        install_hint: text("install_hint")?,
+        interactive: given.get_item("interactive")?.map_or(Ok(false), |value| value.extract())?,
+    }))
+}
+
+#[pymethods]
+impl Transport {
+    #[new]
+    #[pyo3(signature = (servers, *, fail, object = None, ca = Vec::new(), certificate = Vec::new(), key = Vec::new(), login = None,
+        server_name = String::new(), insecure = false, proxy = String::new(), user_agent = String::from("knarr"), headers = Vec::new(),
+        ca_file = String::new()))]
+    #[allow(clippy::too_many_arguments, reason = "named in Python")]
+    fn new(
+        servers: Vec<String>,
+        fail: Py<PyAny>,
+        object: Option<Py<PyType>>,
+        ca: Vec<u8>,
+        certificate: Vec<u8>,
+        key: Vec<u8>,
+        login: Option<&Bound<'_, PyDict>>,
+        server_name: String,
+        insecure: bool,
+        proxy: String,
+        user_agent: String,
+        headers: Vec<(String, String)>,
+        ca_file: String,
+    ) -> PyResult<Self> {
+        let login = parse_login(login)?;
+        let config =
+            Config { servers, ca, ca_file, certificate, key, login, server_name, insecure, proxy, user_agent, headers };
+        let client = Client::new(&config).map_err(value_error)?;
+        Ok(Self { client, factories: Arc::new(Factories { object, fail }) })
+    }
+
+    fn set_token(&self, token: &str) -> PyResult<()> {
+        self.client.set_token(token).map_err(value_error)
+    }
+
+    fn close(&self) {
+        self.client.close();
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.client.warnings()
+    }
+
+    #[pyo3(signature = (on, method, path, body = None, *, content_type = "application/json", accept = "application/json",
+        timeout = 60.0, form = "bytes"))]
+    #[allow(clippy::too_many_arguments, reason = "named in Python")]
+    fn request(
+        &self,
+        py: Python<'_>,
+        on: Waiter<'_>,
+        method: &str,
+        path: String,
+        body: Option<&Bound<'_, PyAny>>,
+        content_type: &str,
+        accept: &str,
+        timeout: f64,
+        form: &str,
+    ) -> PyResult<Py<PyAny>> {
+        let form = ResponseForm::parse(form)?;
+        let call = Call {
+            method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
+            path,
+            body: encode_body(body)?,
+            content_type: parse_header(content_type)?,
+            accept: parse_header(accept)?,
+            timeout: to_duration(timeout)?,
+        };
+        let client = self.client.clone();
+        run_call(py, on, &self.factories, async move {
+            client.request(&call).await.map_or_else(Outcome::Failed, |answer| form.read(answer))
+        })
+    }
+
+    /// Send the steps of a plan; `plan::parse_steps` describes their format.
+    fn execute(&self, py: Python<'_>, on: Waiter<'_>, steps: &Bound<'_, PyList>) -> PyResult<Py<PyAny>> {
+        let (client, steps) = (self.client.clone(), plan::parse_steps(steps)?);
+        run_call(py, on, &self.factories, async move { Outcome::Plan(client.execute(&steps).await) })
+    }
+
+    #[pyo3(signature = (on, path, *, accept = "application/json", timeout = 60.0, lines = false))]
+    fn stream(
+        &self,
+        py: Python<'_>,
+        on: Waiter<'_>,
+        path: String,
+        accept: &str,
+        timeout: f64,
+        lines: bool,
+    ) -> PyResult<Py<PyAny>> {
+        let call = Call {
+            method: Method::GET,
+            path,
+            body: Bytes::new(),
+            content_type: parse_header("application/json")?,
+            accept: parse_header(accept)?,
+            timeout: to_duration(timeout)?,
+        };
+        let client = self.client.clone();
+        run_call(py, on, &self.factories, async move {
+            match client.stream(&call).await {
+                Ok(Ok(stream)) => Outcome::Stream(Box::new(stream), lines),
+                Ok(Err(answer)) => Outcome::Refused(answer),
+                Err(error) => Outcome::Failed(error),
+            }
+        })
+    }
+
+    fn socket(&self, py: Python<'_>, on: Waiter<'_>, path: String, protocols: String) -> PyResult<Py<PyAny>> {
+        let client = self.client.clone();
+        run_call(py, on, &self.factories, async move {
+            client
+                .socket(&path, &protocols)
+                .await
+                .map_or_else(Outcome::Failed, |socket| Outcome::Socket(Box::new(socket)))
+        })
+    }
+
+    /// Keep a view up to date. The loop calls `told(event, reason)` with the events changed, synced and failed.
+    #[pyo3(signature = (completions, view, told, path, *, select = String::new(), accept = "application/json",
+        list_accept = "application/json", page = 500))]
+    #[allow(clippy::too_many_arguments, reason = "named in Python")]
+    fn follow(
+        &self,
+        completions: PyRef<'_, Completions>,
+        view: PyRef<'_, View>,
+        told: Py<PyAny>,
+        path: String,
+        select: String,
+        accept: &str,
+        list_accept: &str,
+        page: usize,
+    ) -> PyResult<Pending> {
+        let follow =
+            Follow { path, select, accept: parse_header(accept)?, list_accept: parse_header(list_accept)?, page };
+        let (queue, last) = (completions.queue.clone(), Mutex::new(None));
+        let notifier = Notifier { queue, callback: Arc::new(told), pending: Arc::default(), last };
+        let (client, feed) = (self.client.clone(), view.feed());
+        let task = runtime()?.spawn(async move { client.follow(follow, feed, Arc::new(notifier)).await });
+        Ok(Pending(task.abort_handle()))
+    }
+}
+
+pub fn to_duration(seconds: f64) -> PyResult<Duration> {
+    Duration::try_from_secs_f64(seconds).map_err(value_error)
+}
+
+/// The minimum interval between notifications of a loop. The first one is sent immediately, so only a series of them is
+/// delayed.
+const CHANGES_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Passes notifications to the loop, and combines those that arrive before it runs.
+struct Notifier {
+    queue: Arc<Queue>,
+    callback: Arc<Py<PyAny>>,
+    pending: Arc<AtomicBool>,
+    /// The time of the last or next notification.
+    last: Mutex<Option<Instant>>,
+}
+
+impl Notifier {
+    fn notify(&self, event: &'static str, reason: &str) {
+        self.queue.push(Item::Notification {
+            callback: self.callback.clone(),
+            event,
+            reason: reason.into(),
+            pending: None,
+        });
+    }
+}
+
+impl Observer for Notifier {
+    fn changed(&self) {
+        if self.pending.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let item = Item::Notification {
+            callback: self.callback.clone(),
+            event: "changed",
+            reason: "".into(),
+            pending: Some(self.pending.clone()),
+        };
+        let now = Instant::now();
+        let due = self.last.lock().map_or(now, |last| (last + CHANGES_INTERVAL).max(now));
+        *self.last.lock() = Some(due);
+        if due == now {
+            self.queue.push(item);
+            return;
+        }
+        let queue = self.queue.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep_until(due.into()).await;
+            queue.push(item);
+        });
+    }
+
+    fn synced(&self) {
+        self.notify("synced", "");
+    }
+
+    fn failed(&self, why: &str) {
+        self.notify("failed", why);
+    }
+}
+
+struct StreamState {
+    stream: Stream,
+    rest: Vec<u8>,
+}
+
+/// A response that is read in pieces.
+#[pyclass(frozen, module = "knarr._core")]
+struct Chunks {
+    state: Arc<tokio::sync::Mutex<StreamState>>,
+    lines: bool,
+    factories: Arc<Factories>,
+}
+
+#[pymethods]
+impl Chunks {
+    /// The next bytes or, with `lines`, the objects in the complete lines; None at the end. timeout: after this many
+    /// seconds without data, the result is empty.
+    #[pyo3(signature = (on, timeout = None))]
+    fn next(&self, py: Python<'_>, on: Waiter<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
+        let (state, lines) = (self.state.clone(), self.lines);
+        let until = timeout.map(to_duration).transpose()?.map(|timeout| tokio::time::Instant::now() + timeout);
+        run_call(py, on, &self.factories, async move {
+            let mut state = state.lock().await;
+            loop {
+                let next = state.stream.next();
+                let next = match until {
+                    None => next.await,
+                    Some(until) => match tokio::time::timeout_at(until, next).await {
+                        Ok(next) => next,
+                        Err(_) if lines => return Outcome::Objects(Vec::new()),
+                        Err(_) => return Outcome::Bytes(Bytes::new()),
+                    },
+                };
+                let chunk = match next {
+                    Ok(Some(chunk)) => chunk,
+                    Ok(None) => return Outcome::Nothing,
+                    Err(error) => return Outcome::Failed(error),
+                };
+                if !lines {
+                    return Outcome::Bytes(chunk);
+                }
+                let Some(end) = chunk.iter().rposition(|&byte| byte == b'\n') else {
+                    state.rest.extend_from_slice(&chunk);
+                    continue;
+                };
+                let mut whole = std::mem::take(&mut state.rest);
+                whole.extend_from_slice(&chunk[..end]);
+                state.rest.extend_from_slice(&chunk[end + 1..]);
+                let read = whole.split(|&byte| byte == b'\n').filter(|line| !line.is_empty()).map(json::from_slice);
+                return match read.collect::<Result<Vec<_>, _>>() {
+                    Ok(objects) => Outcome::Objects(objects),
+                    Err(error) => Outcome::Failed(Error::Broken(format!("the server's stream: {error}"))),
+                };
+            }
+        })
+    }
+}
+
+/// Data on numbered channels: exec, attach, port-forward.
+#[pyclass(frozen, module = "knarr._core")]
+struct Channels {
+    socket: Arc<Socket>,
+    factories: Arc<Factories>,
+}
+
+#[pymethods]
+impl Channels {
+    /// The subprotocol that the server chose.
+    #[getter]
+    fn protocol(&self) -> &str {
+        &self.socket.protocol
+    }
+
+    /// The next (channel, bytes); None at the end.
+    fn next(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
+        let socket = self.socket.clone();
+        run_call(py, on, &self.factories, async move {
+            match socket.next().await {
+                Ok(Some((channel, data))) => Outcome::Channel(channel, data),
+                Ok(None) => Outcome::Nothing,
+                Err(error) => Outcome::Failed(error),
+            }
+        })
+    }
+
+    fn send(&self, py: Python<'_>, on: Waiter<'_>, channel: u8, data: &[u8]) -> PyResult<Py<PyAny>> {
+        let (socket, data) = (self.socket.clone(), Bytes::copy_from_slice(data));
+        run_call(py, on, &self.factories, async move {
+            socket.send(channel, &data).await.map_or_else(Outcome::Failed, |()| Outcome::Nothing)
+        })
+    }
+
+    /// Close a channel for sending. False if the server's protocol does not support this.
+    fn close_channel(&self, py: Python<'_>, on: Waiter<'_>, channel: u8) -> PyResult<Py<PyAny>> {
+        let socket = self.socket.clone();
+        run_call(py, on, &self.factories, async move {
+            socket.close_channel(channel).await.map_or_else(Outcome::Failed, Outcome::Flag)
+        })
+    }
+
+    fn close(&self, py: Python<'_>, on: Waiter<'_>) -> PyResult<Py<PyAny>> {
+        let socket = self.socket.clone();
+        run_call(py, on, &self.factories, async move {
+            socket.close().await;
+            Outcome::Nothing
+        })
+    }
+}
+
+/// Return the first error in an object of a built-in kind, or None.
+#[pyfunction]
+fn check(object: &Bound<'_, PyAny>) -> PyResult<Option<String>> {
+    let types = types().map_err(value_error)?;
+    Ok(knarr_client::check(types, &from_python(object)?))
+}
+
+pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_function(wrap_pyfunction!(check, m)?)?;
+    m.add_class::<Transport>()?;
+    m.add_class::<Pending>()?;
+    m.add_class::<Chunks>()?;
+    m.add_class::<Channels>()
+}

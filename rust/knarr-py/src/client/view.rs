@@ -1,0 +1,432 @@
+//! `_core.View` and `_core.Lens`: caches of selected fields of one kind, for Python controllers.
+//!
+//! An informer writes into a `View` (`begin`, `page`, `finish`, `chunk`, `reset`). The bytes are parsed without the
+//! GIL, and no Python objects are created. A controller reads through a `Lens`. It returns rows (tuples of a NamedTuple
+//! class) with the fields that the controller declared, created on demand.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use knarr_view::{Atom, Error, Feed, Mapping, Pool, Record, Selector, SubscriptionId, Uid};
+use pyo3::create_exception;
+use pyo3::exceptions::{PyException, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::{PyBool, PyDict, PyFloat, PyList, PyString, PyTuple, PyType};
+
+use knarr_value::json;
+use knarr_view::scan::{Cursor, text_of, unescape};
+
+use crate::values::codec::from_python;
+
+create_exception!(
+    _core,
+    WatchStatus,
+    PyException,
+    "A watch ended with an ERROR event; args[0] is the JSON text of its Status."
+);
+
+/// Maximum nesting of one field's JSON; deeper text is refused, because it could exhaust the stack.
+const DEPTH_MAX: usize = 100;
+
+pub fn view_error(error: Error) -> PyErr {
+    match error {
+        Error::Status(status) => WatchStatus::new_err(String::from(status)),
+        other => PyValueError::new_err(other.to_string()),
+    }
+}
+
+type SharedView = Arc<Mutex<knarr_view::View>>;
+
+fn lock(view: &SharedView) -> MutexGuard<'_, knarr_view::View> {
+    view.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[pyclass(frozen, module = "knarr._core")]
+pub struct View {
+    feed: Arc<Feed>,
+}
+
+impl View {
+    pub fn feed(&self) -> Arc<Feed> {
+        self.feed.clone()
+    }
+}
+
+#[pymethods]
+impl View {
+    #[new]
+    #[pyo3(signature = (fields, *, indexes = Vec::new(), label_index = false))]
+    fn new(fields: Vec<String>, indexes: Vec<String>, label_index: bool) -> PyResult<Self> {
+        let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+        let indexes: Vec<&str> = indexes.iter().map(String::as_str).collect();
+        let view = knarr_view::View::new(&fields, label_index, &indexes).map_err(view_error)?;
+        Ok(Self { feed: Arc::new(Feed::new(view)) })
+    }
+
+    fn begin(&self, py: Python<'_>) {
+        py.detach(|| self.feed.begin());
+    }
+
+    fn page(&self, py: Python<'_>, body: &[u8]) -> PyResult<(String, String)> {
+        let page = py.detach(|| self.feed.page(body));
+        page.map(|page| (page.resource_version, page.continue_token)).map_err(view_error)
+    }
+
+    #[pyo3(signature = (resource_version = ""))]
+    fn finish(&self, py: Python<'_>, resource_version: &str) {
+        py.detach(|| self.feed.finish(resource_version));
+    }
+
+    fn reset(&self) {
+        self.feed.reset();
+    }
+
+    /// Process the next bytes of a watch. An incomplete line is kept for the next call.
+    fn chunk(&self, py: Python<'_>, body: &[u8]) -> PyResult<String> {
+        let newest = py.detach(|| self.feed.chunk(body));
+        newest.map(|revision| if revision == 0 { String::new() } else { revision.to_string() }).map_err(view_error)
+    }
+
+    fn hold(&self) {
+        self.feed.view().hold();
+    }
+
+    fn release(&self) {
+        self.feed.view().release();
+    }
+
+    fn revision(&self) -> u64 {
+        self.feed.view().revision()
+    }
+
+    fn __len__(&self) -> usize {
+        self.feed.view().len()
+    }
+
+    /// The number of interned texts, for metrics.
+    fn texts(&self) -> usize {
+        self.feed.view().pool().len()
+    }
+
+    /// Subscribe to changes. `word` names the mapping from objects to keys: itself, namespace, controller, label, field
+    /// or containing. `argument` is its kind, label or path, and `text` is what `containing` looks for.
+    #[pyo3(signature = (word, fields, *, argument = "", text = ""))]
+    fn subscribe(&self, word: &str, fields: Vec<String>, argument: &str, text: &str) -> PyResult<usize> {
+        let mut view = self.feed.view();
+        let mapping = match word {
+            "itself" => Mapping::Itself,
+            "containing" => {
+                Mapping::Containing { slot: view.slots(&[argument]).map_err(view_error)?[0], text: text.into() }
+            }
+            "namespace" => Mapping::Namespace,
+            "controller" => Mapping::Controller { kind: argument.into() },
+            "label" => Mapping::Label { name: argument.into() },
+            "field" => Mapping::Field { slot: view.slots(&[argument]).map_err(view_error)?[0] },
+            word => return Err(PyValueError::new_err(format!("{word:?} is not a mapping"))),
+        };
+        add_subscription(&mut view, &fields, mapping)
+    }
+
+    /// Maps changes to the keys of the objects in another view whose selector, at `path`, matches. See
+    /// `knarr_view::Mapping::Selected`.
+    #[pyo3(signature = (other, path, fields, *, plain, orphans))]
+    fn select(
+        &self,
+        other: &Bound<'_, View>,
+        path: &str,
+        fields: Vec<String>,
+        plain: bool,
+        orphans: bool,
+    ) -> PyResult<usize> {
+        let other = other.get().feed.shared().clone();
+        if Arc::ptr_eq(&other, self.feed.shared()) {
+            return Err(PyValueError::new_err("a view cannot select from itself"));
+        }
+        let slot = lock(&other).slots(&[path]).map_err(view_error)?[0];
+        let mapping = Mapping::Selected { view: other, slot, map: plain, orphans };
+        add_subscription(&mut self.feed.view(), &fields, mapping)
+    }
+
+    /// End a subscription; its number may be reused.
+    fn unsubscribe(&self, subscription: usize) {
+        self.feed.view().unsubscribe(SubscriptionId(subscription));
+    }
+
+    /// The changed keys since the last call.
+    fn take(&self, subscription: usize) -> Vec<String> {
+        self.feed.view().take(SubscriptionId(subscription))
+    }
+
+    /// Counts of objects with equal `fields`. Groups are instances of `row`, a NamedTuple class whose first field is
+    /// the count.
+    fn counts(&self, row: &Bound<'_, PyType>, fields: Vec<String>) -> PyResult<Counts> {
+        let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+        let number = self.feed.view().count_by(&fields).map_err(view_error)?;
+        let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
+        Ok(Counts { view: self.feed.shared().clone(), number, row: row.clone().unbind(), make: make.unbind() })
+    }
+
+    /// A lens that returns rows of `row`, a NamedTuple class whose first four fields are namespace, name, uid and
+    /// revision.
+    fn lens(&self, row: &Bound<'_, PyType>, fields: Vec<String>) -> PyResult<Lens> {
+        let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+        let slots = self.feed.view().slots(&fields).map_err(view_error)?;
+        let make = row.py().get_type::<PyTuple>().getattr("__new__")?;
+        Ok(Lens { view: self.feed.shared().clone(), slots, row: row.clone().unbind(), make: make.unbind() })
+    }
+}
+
+fn add_subscription(view: &mut knarr_view::View, fields: &[String], mapping: Mapping) -> PyResult<usize> {
+    let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+    view.subscribe(Some(&fields), mapping).map(|id| id.0).map_err(view_error)
+}
+
+#[pyclass(frozen, module = "knarr._core")]
+struct Counts {
+    view: SharedView,
+    number: usize,
+    row: Py<PyType>,
+    make: Py<PyAny>,
+}
+
+#[pymethods]
+impl Counts {
+    /// The objects of a controller, as groups; selector: only those whose labels match a LabelSelector.
+    #[pyo3(signature = (uid, selector, namespace = None))]
+    fn of<'py>(
+        &self,
+        py: Python<'py>,
+        uid: &str,
+        selector: Option<&Bound<'py, PyDict>>,
+        namespace: Option<&str>,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let view = lock(&self.view);
+        let rows = PyList::empty(py);
+        for group in view.groups(self.number, &Uid::new(uid)) {
+            let is_foreign = namespace.is_some_and(|name| view.pool().text(group.namespace) != name.as_bytes());
+            if is_foreign || !selector.matches(view.pool().labels(group.labels)) {
+                continue;
+            }
+            let mut values = vec![group.count.into_pyobject(py)?.into_any()];
+            for &atom in group.fields {
+                values.push(atom_to_python(py, view.pool(), atom)?);
+            }
+            rows.append(self.make.bind(py).call1((self.row.bind(py), PyTuple::new(py, values)?))?)?;
+        }
+        Ok(rows)
+    }
+}
+
+#[pyclass(frozen, module = "knarr._core")]
+struct Lens {
+    view: SharedView,
+    slots: Vec<usize>,
+    row: Py<PyType>,
+    make: Py<PyAny>,
+}
+
+impl Lens {
+    fn row<'py>(&self, py: Python<'py>, view: &knarr_view::View, record: &Record) -> PyResult<Bound<'py, PyAny>> {
+        let mut values = Vec::with_capacity(4 + self.slots.len());
+        values.push(PyString::new(py, &view.namespace(record)).into_any());
+        values.push(PyString::new(py, &record.name).into_any());
+        values.push(PyString::new(py, &record.uid.to_string()).into_any());
+        values.push(record.revision.into_pyobject(py)?.into_any());
+        for &slot in &self.slots {
+            values.push(atom_to_python(py, view.pool(), record.slots[slot])?);
+        }
+        self.make.bind(py).call1((self.row.bind(py), PyTuple::new(py, values)?))
+    }
+
+    fn rows<'py, 'v>(
+        &self,
+        py: Python<'py>,
+        view: &knarr_view::View,
+        records: impl IntoIterator<Item = &'v Record>,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let rows = PyList::empty(py);
+        for record in records {
+            rows.append(self.row(py, view, record)?)?;
+        }
+        Ok(rows)
+    }
+}
+
+#[pymethods]
+impl Lens {
+    fn __len__(&self) -> usize {
+        lock(&self.view).len()
+    }
+
+    fn get<'py>(&self, py: Python<'py>, namespace: &str, name: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let view = lock(&self.view);
+        view.get(namespace, name).map(|record| self.row(py, &view, record)).transpose()
+    }
+
+    fn of_uid<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let view = lock(&self.view);
+        view.by_uid(&Uid::new(uid)).map(|record| self.row(py, &view, record)).transpose()
+    }
+
+    fn all<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyList>> {
+        let view = lock(&self.view);
+        self.rows(py, &view, view.all())
+    }
+
+    fn in_namespace<'py>(&self, py: Python<'py>, namespace: &str) -> PyResult<Bound<'py, PyList>> {
+        let view = lock(&self.view);
+        self.rows(py, &view, view.in_namespace(namespace))
+    }
+
+    fn owned_by<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Bound<'py, PyList>> {
+        let view = lock(&self.view);
+        self.rows(py, &view, view.owned_by(&Uid::new(uid)))
+    }
+
+    /// The rows with this controller.
+    fn controlled_by<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Bound<'py, PyList>> {
+        let view = lock(&self.view);
+        let uid = Uid::new(uid);
+        self.rows(py, &view, view.controlled_by(&uid))
+    }
+
+    /// The rows without a controller that match a LabelSelector.
+    fn orphans<'py>(
+        &self,
+        py: Python<'py>,
+        selector: Option<&Bound<'py, PyDict>>,
+        namespace: &str,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let view = lock(&self.view);
+        self.rows(py, &view, view.orphans(&selector, namespace))
+    }
+
+    /// The rows with this controller that do not match the LabelSelector.
+    fn strays<'py>(
+        &self,
+        py: Python<'py>,
+        uid: &str,
+        selector: Option<&Bound<'py, PyDict>>,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let view = lock(&self.view);
+        self.rows(py, &view, view.strays(&Uid::new(uid), &selector))
+    }
+
+    /// The rows whose field, a declared index, equals a string.
+    fn with_field<'py>(&self, py: Python<'py>, field: &str, value: &str) -> PyResult<Bound<'py, PyList>> {
+        let mut text = Vec::with_capacity(value.len() + 2);
+        json::write_str(value, &mut text);
+        let view = lock(&self.view);
+        let found = view.with_field(field, &text).map_err(view_error)?;
+        self.rows(py, &view, found)
+    }
+
+    /// The strings in a field, a declared index, each with the number of its rows.
+    fn field_values<'py>(&self, py: Python<'py>, field: &str) -> PyResult<Bound<'py, PyDict>> {
+        let (view, values) = (lock(&self.view), PyDict::new(py));
+        for (text, count) in view.field_values(field).map_err(view_error)?.filter(|(text, _)| text.starts_with(b"\"")) {
+            values.set_item(&*text_of(text), count)?;
+        }
+        Ok(values)
+    }
+
+    /// The rows that match a LabelSelector; None matches nothing. namespace None: all namespaces.
+    #[pyo3(signature = (selector, namespace = None))]
+    fn selected<'py>(
+        &self,
+        py: Python<'py>,
+        selector: Option<&Bound<'py, PyDict>>,
+        namespace: Option<&str>,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let view = lock(&self.view);
+        self.rows(py, &view, view.selected(&selector, namespace))
+    }
+
+    /// The rows that have all of these labels; an empty map matches none.
+    fn labelled<'py>(
+        &self,
+        py: Python<'py>,
+        labels: Option<&Bound<'py, PyDict>>,
+        namespace: &str,
+    ) -> PyResult<Bound<'py, PyList>> {
+        let selector = parse_selector(labels, Selector::of_map)?;
+        let view = lock(&self.view);
+        self.rows(py, &view, view.selected(&selector, Some(namespace)))
+    }
+}
+
+fn parse_selector(given: Option<&Bound<'_, PyDict>>, parse: fn(&[u8]) -> Selector) -> PyResult<Selector> {
+    let Some(given) = given else { return Ok(Selector::nothing()) };
+    Ok(parse(&json::to_vec(&from_python(given)?)))
+}
+
+fn atom_to_python<'py>(py: Python<'py>, pool: &Pool, atom: Atom) -> PyResult<Bound<'py, PyAny>> {
+    if atom.is_absent() {
+        return Ok(py.None().into_bound(py));
+    }
+    let text = pool.text(atom);
+    to_python(py, text, &mut Cursor::new(text), 0)
+}
+
+fn to_python<'py>(py: Python<'py>, text: &[u8], at: &mut Cursor<'_>, depth: usize) -> PyResult<Bound<'py, PyAny>> {
+    if depth > DEPTH_MAX {
+        return Err(PyValueError::new_err("JSON is nested too deeply"));
+    }
+    // Carries a Python error from a callback through the scanner's own error type.
+    let mut failed = None;
+    let stop = |failed: &mut Option<PyErr>, error: PyErr| {
+        *failed = Some(error);
+        Error::Json { offset: 0, why: "conversion failed" }
+    };
+    let outcome = match at.peek() {
+        b'{' => {
+            let map = PyDict::new(py);
+            at.members(|key, at| {
+                let set = to_python(py, text, at, depth + 1).and_then(|value| map.set_item(&*unescape(key), value));
+                set.map_err(|error| stop(&mut failed, error))
+            })
+            .map(|()| map.into_any())
+        }
+        b'[' => {
+            let list = PyList::empty(py);
+            at.elements(|at| {
+                let set = to_python(py, text, at, depth + 1).and_then(|value| list.append(value));
+                set.map_err(|error| stop(&mut failed, error))
+            })
+            .map(|()| list.into_any())
+        }
+        _ => {
+            let raw = &text[at.skip().map_err(view_error)?];
+            return match raw {
+                [b'"', ..] => Ok(PyString::new(py, &text_of(raw)).into_any()),
+                b"true" | b"false" => Ok(PyBool::new(py, raw == b"true").to_owned().into_any()),
+                b"null" => Ok(py.None().into_bound(py)),
+                _ => parse_number(py, &text_of(raw)),
+            };
+        }
+    };
+    match (outcome, failed) {
+        (_, Some(error)) => Err(error),
+        (outcome, None) => outcome.map_err(view_error),
+    }
+}
+
+fn parse_number<'py>(py: Python<'py>, text: &str) -> PyResult<Bound<'py, PyAny>> {
+    if let Ok(whole) = text.parse::<i64>() {
+        return Ok(whole.into_pyobject(py)?.into_any());
+    }
+    match text.parse::<f64>() {
+        Ok(float) => Ok(PyFloat::new(py, float).into_any()),
+        Err(_) => Err(PyValueError::new_err(format!("{text:?} is not a number"))),
+    }
+}
+
+pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_class::<View>()?;
+    m.add_class::<Lens>()?;
+    m.add_class::<Counts>()?;
+    m.add("WatchStatus", m.py().get_type::<WatchStatus>())
+}

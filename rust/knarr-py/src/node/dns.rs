@@ -1,0 +1,136 @@
+//! `Dns`: the cluster's DNS server. Python gives it the records.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+
+use knarr_dns::{Endpoint, Port, Service, Upstreams};
+use knarr_io::dns::DnsServer;
+use pyo3::exceptions::{PyOSError, PyValueError};
+use pyo3::prelude::*;
+
+use crate::runtime::runtime;
+
+type Ports = Vec<(String, String, u16)>;
+type Endpoints = Vec<(String, String, Ports)>;
+type Servers = Vec<(String, u16)>;
+
+/// Dns(zone): answers queries for names below `zone` ("cluster.local") from its records, and asks upstream servers for
+/// others.
+#[pyclass(frozen, module = "knarr._core")]
+struct Dns(DnsServer);
+
+#[pymethods]
+impl Dns {
+    #[new]
+    fn new(zone: &str) -> Self {
+        Dns(DnsServer::new(zone))
+    }
+
+    /// Listen on (address, port), for UDP and TCP. Raises OSError.
+    fn listen(&self, py: Python<'_>, address: &str, port: u16) -> PyResult<()> {
+        let at = SocketAddr::new(parse_address(address)?, port);
+        let runtime = runtime()?;
+        py.detach(|| runtime.block_on(self.0.listen(at))).map_err(|cause| PyOSError::new_err(format!("{at}: {cause}")))
+    }
+
+    /// set_upstreams([(address, port)], {domain: [(address, port)]}): the servers for other names, in this order.
+    #[pyo3(signature = (upstreams, stub_domains = None))]
+    fn set_upstreams(&self, upstreams: Servers, stub_domains: Option<BTreeMap<String, Servers>>) -> PyResult<()> {
+        let servers =
+            |all: Servers| all.iter().map(|(address, port)| parse_upstream(address, *port)).collect::<PyResult<_>>();
+        let mut upstreams = Upstreams::new(servers(upstreams)?);
+        for (domain, stub) in stub_domains.unwrap_or_default() {
+            upstreams.add_stub(&domain, servers(stub)?).map_err(PyValueError::new_err)?;
+        }
+        self.0.set_upstreams(upstreams);
+        Ok(())
+    }
+
+    /// set_clients({address: namespace}): all pods of this node.
+    fn set_clients(&self, namespaces: BTreeMap<String, String>) -> PyResult<()> {
+        let pods = namespaces.into_iter().map(|(address, namespace)| Ok((parse_address(&address)?, namespace)));
+        self.0.set_clients(pods.collect::<PyResult<_>>()?);
+        Ok(())
+    }
+
+    /// A Service with its own addresses. ports: [(name, protocol, number)], protocol in lower case.
+    #[pyo3(signature = (namespace, name, addresses, ports, endpoints = None))]
+    fn put_cluster(
+        &self,
+        namespace: &str,
+        name: &str,
+        addresses: Vec<String>,
+        ports: Ports,
+        endpoints: Option<Endpoints>,
+    ) -> PyResult<()> {
+        let addresses = addresses.iter().map(|each| parse_address(each)).collect::<PyResult<_>>()?;
+        let endpoints = parse_endpoints(endpoints.unwrap_or_default())?;
+        let service = Service::Cluster { addresses, ports: to_ports(ports), endpoints };
+        self.0.update(|index| index.put(namespace, name, service));
+        Ok(())
+    }
+
+    /// A headless Service. endpoints: [(address, hostname, ports)].
+    fn put_headless(&self, namespace: &str, name: &str, endpoints: Endpoints) -> PyResult<()> {
+        let service = Service::Headless { endpoints: parse_endpoints(endpoints)? };
+        self.0.update(|index| index.put(namespace, name, service));
+        Ok(())
+    }
+
+    /// A Service that is an alias for another name.
+    fn put_external(&self, namespace: &str, name: &str, target: String) {
+        self.0.update(|index| index.put(namespace, name, Service::External { name: target }));
+    }
+
+    fn remove(&self, namespace: &str, name: &str) {
+        self.0.update(|index| index.remove(namespace, name));
+    }
+
+    fn put_namespace(&self, namespace: &str) {
+        self.0.update(|index| index.put_namespace(namespace));
+    }
+
+    fn remove_namespace(&self, namespace: &str) {
+        self.0.update(|index| index.remove_namespace(namespace));
+    }
+
+    /// Return how many queries were answered here, and how many were forwarded.
+    fn counts(&self) -> (u64, u64) {
+        self.0.counts()
+    }
+}
+
+fn parse_address(address: &str) -> PyResult<IpAddr> {
+    address.parse().map_err(|_| PyValueError::new_err(format!("{address:?} is not an IP address")))
+}
+
+/// A link-local IPv6 address names its interface: `fe80::1%eth0`.
+fn parse_upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
+    if address.split_once('%').is_none_or(|(ip, _)| ip.parse::<Ipv6Addr>().is_err()) {
+        return Ok(SocketAddr::new(parse_address(address)?, port));
+    }
+    let scoped = (address, port).to_socket_addrs().ok().and_then(|mut found| found.next());
+    scoped.ok_or_else(|| PyValueError::new_err(format!("{address:?} names an unknown interface")))
+}
+
+fn parse_endpoints(endpoints: Endpoints) -> PyResult<Vec<Endpoint>> {
+    let mut shared: Arc<[Port]> = Arc::default();
+    let mut all = Vec::with_capacity(endpoints.len());
+    for (address, hostname, ports) in endpoints {
+        let ports = to_ports(ports);
+        if *shared != *ports {
+            shared = ports.into();
+        }
+        all.push(Endpoint { address: parse_address(&address)?, hostname, ports: shared.clone() });
+    }
+    Ok(all)
+}
+
+fn to_ports(ports: Ports) -> Vec<Port> {
+    ports.into_iter().map(|(name, protocol, number)| Port { name, protocol, number }).collect()
+}
+
+pub(crate) fn register(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    module.add_class::<Dns>()
+}

@@ -1,0 +1,98 @@
+//! `Forwarder`: forwards this host's connections to a working master.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use knarr_gateway::forwarder::{Forwarder as Core, Patience};
+use knarr_gateway::readiness::{self, Group, Readiness};
+use knarr_gateway::{listen, tls};
+use pyo3::prelude::*;
+
+use crate::errors::value_error;
+use crate::runtime::runtime;
+
+/// The fields `id`, `recoveries` and `founded` of a [`Group`].
+type GroupFields = (String, u64, u64);
+/// Whether a master is ready, and its group and member id.
+type ReadinessFields = (bool, Option<(GroupFields, u64)>);
+
+fn to_group_fields(group: Group) -> GroupFields {
+    (group.id, group.recoveries, group.founded)
+}
+
+fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
+    texts.iter().map(|text| text.parse().map_err(value_error)).collect()
+}
+
+/// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. ca: PEM. own: the master on this host,
+/// ADDRESS:PORT. ca_file: where `ca` came from; it is read again for each connection.
+#[pyclass(frozen, module = "knarr._core")]
+struct Forwarder(Core);
+
+#[pymethods]
+impl Forwarder {
+    #[new]
+    #[pyo3(signature = (ca, own="", ca_file=None))]
+    fn new(ca: &[u8], own: &str, ca_file: Option<PathBuf>) -> PyResult<Self> {
+        let own = if own.is_empty() { None } else { Some(own.parse().map_err(value_error)?) };
+        let tls = ca_file.map_or_else(|| tls::trusting(ca), |file| tls::following(ca, file));
+        Ok(Self(Core::new(tls.map_err(value_error)?, own, Patience::default())))
+    }
+
+    /// Listen and forward connections, as long as the object exists. port 0: any. Returns the port. Raises OSError.
+    fn serve(&self, host: &str, port: u16) -> PyResult<u16> {
+        let listener = listen::bind(SocketAddr::new(host.parse().map_err(value_error)?, port))?;
+        let port = listener.local_addr()?.port();
+        let _within = runtime()?.enter();
+        self.0.serve(listener)?;
+        Ok(port)
+    }
+
+    /// Set the list of masters, ADDRESS:PORT each.
+    fn set_masters(&self, masters: Vec<String>) -> PyResult<()> {
+        self.0.set_masters(parse_addresses(&masters)?);
+        Ok(())
+    }
+
+    /// Set the masters that the cluster lists as serving.
+    fn set_serving(&self, masters: Vec<String>) -> PyResult<()> {
+        self.0.set_serving(parse_addresses(&masters)?);
+        Ok(())
+    }
+
+    /// Set the Raft group that this host last saw.
+    fn set_group(&self, id: String, recoveries: u64, founded: u64) {
+        self.0.set_group(Group { id, recoveries, founded });
+    }
+
+    /// Return the newest Raft group that had a ready master.
+    fn group(&self) -> Option<GroupFields> {
+        self.0.group().map(to_group_fields)
+    }
+
+    /// The target of new connections; None while no master responds.
+    fn chosen(&self) -> Option<String> {
+        self.0.chosen().map(|master| master.to_string())
+    }
+}
+
+/// Ask masters for /readyz, all at once. None for each that does not respond in time.
+#[pyfunction]
+fn ask_masters(
+    py: Python<'_>,
+    ca: &[u8],
+    masters: Vec<String>,
+    seconds: f64,
+) -> PyResult<Vec<Option<ReadinessFields>>> {
+    let (tls, masters) = (tls::trusting(ca).map_err(value_error)?, parse_addresses(&masters)?);
+    let (runtime, limit) = (runtime()?, Duration::try_from_secs_f64(seconds).map_err(value_error)?);
+    let answers = py.detach(|| runtime.block_on(readiness::ask_all(&tls, &masters, limit)));
+    let converted = |answer: Readiness| (answer.ready, answer.member.map(|(group, id)| (to_group_fields(group), id)));
+    Ok(answers.into_iter().map(|answer| answer.map(converted)).collect())
+}
+
+pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_function(wrap_pyfunction!(ask_masters, m)?)?;
+    m.add_class::<Forwarder>()
+}

@@ -1,0 +1,218 @@
+//! `NodeServer`: the agent's HTTPS server on a kubelet's port, and `NodeCall`, a request that Python can answer from
+//! any thread.
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use knarr_base::BoxFuture;
+use knarr_gateway::cold::{ColdBody, ColdReply, ColdRequest};
+use knarr_gateway::listen;
+use knarr_gateway::node_server::{NodeHandler, NodeReply, NodeServer as Core};
+use knarr_gateway::stream::{StreamWriter, stream_pair};
+use knarr_gateway::tls::ServerTls;
+use parking_lot::Mutex;
+use pyo3::exceptions::{PyRuntimeError, PyValueError};
+use pyo3::prelude::*;
+use tokio::sync::{oneshot, watch};
+
+use crate::errors::{format_exception, value_error};
+use crate::runtime::runtime;
+use crate::server::routes::PyColdRequest;
+
+type ReplySender = oneshot::Sender<Result<NodeReply, String>>;
+
+/// One request. Read `request`, then respond once, with respond, begin (and write, end) or proxy, from any thread.
+#[pyclass(frozen, module = "knarr._core")]
+struct NodeCall {
+    request: Py<PyColdRequest>,
+    answer: Mutex<Option<ReplySender>>,
+    writer: Mutex<Option<StreamWriter>>,
+}
+
+impl NodeCall {
+    fn answer(&self, reply: NodeReply) -> PyResult<()> {
+        let answer =
+            self.answer.lock().take().ok_or_else(|| PyRuntimeError::new_err("the call was already answered"))?;
+        // The client may be gone; then nobody waits.
+        let _ = answer.send(Ok(reply));
+        Ok(())
+    }
+}
+
+#[pymethods]
+impl NodeCall {
+    #[getter]
+    fn request(&self, py: Python<'_>) -> Py<PyColdRequest> {
+        self.request.clone_ref(py)
+    }
+
+    /// Send a complete response. Raises RuntimeError if the call was already answered.
+    #[pyo3(signature = (code, content_type, body, headers=Vec::new()))]
+    fn respond(&self, code: u16, content_type: String, body: Vec<u8>, headers: Vec<(String, String)>) -> PyResult<()> {
+        self.answer(NodeReply::Response(ColdReply { code, content_type, body: body.into(), headers }))
+    }
+
+    /// Start a response in pieces, with `write` and then `end`.
+    fn begin(&self, code: u16, content_type: String) -> PyResult<()> {
+        let (writer, body) = stream_pair();
+        let body = ColdBody::Stream(body);
+        self.answer(NodeReply::Response(ColdReply { code, content_type, body, headers: Vec::new() }))?;
+        *self.writer.lock() = Some(writer);
+        Ok(())
+    }
+
+    /// Write a piece; blocks (without the GIL) while the client reads slowly. False: the client is gone.
+    fn write(&self, py: Python<'_>, data: Vec<u8>) -> PyResult<bool> {
+        let writer = self.writer()?;
+        Ok(py.detach(|| writer.write_blocking(Bytes::from(data))))
+    }
+
+    /// Write a piece without blocking: True, False if the client is gone, None if it reads too slowly (try again
+    /// later).
+    fn try_write(&self, data: Vec<u8>) -> PyResult<Option<bool>> {
+        Ok(self.writer()?.try_write(Bytes::from(data)))
+    }
+
+    /// End a response that `begin` started.
+    fn end(&self) {
+        self.writer.lock().take();
+    }
+
+    /// Whether the client is gone: before the response, during a started one, or after an upgrade.
+    #[getter]
+    fn closed(&self) -> bool {
+        self.answer.lock().as_ref().is_some_and(ReplySender::is_closed)
+            || self.writer.lock().as_ref().is_some_and(StreamWriter::is_closed)
+    }
+
+    /// Forward the client's upgrade (exec, attach, port-forward) to this CRI streaming URL.
+    fn proxy(&self, url: String) -> PyResult<()> {
+        let (writer, session) = stream_pair();
+        self.answer(NodeReply::Upgrade(url, session))?;
+        *self.writer.lock() = Some(writer);
+        Ok(())
+    }
+}
+
+impl NodeCall {
+    fn writer(&self) -> PyResult<StreamWriter> {
+        self.writer.lock().clone().ok_or_else(|| PyRuntimeError::new_err("call begin before write"))
+    }
+}
+
+/// A Python callable that gets each call, and may answer it later.
+struct PyHandler(Arc<Py<PyAny>>);
+
+impl NodeHandler for PyHandler {
+    fn call(&self, request: ColdRequest) -> BoxFuture<Result<NodeReply, String>> {
+        let handler = self.0.clone();
+        Box::pin(async move {
+            let (answer, answered) = oneshot::channel();
+            // Taking the GIL can block, so it must not happen on a runtime thread.
+            let called = tokio::task::spawn_blocking(move || {
+                Python::attach(|py| {
+                    let handed = Py::new(py, PyColdRequest(request)).and_then(|request| {
+                        let call = NodeCall { request, answer: Mutex::new(Some(answer)), writer: Mutex::default() };
+                        handler.bind(py).call1((call,)).map(drop)
+                    });
+                    handed.map_err(|error| format_exception(py, &error))
+                })
+            });
+            called.await.unwrap_or_else(|_| Err("the handler panicked".to_owned()))?;
+            answered.await.unwrap_or_else(|_| Err("the handler dropped the call without a response".to_owned()))
+        })
+    }
+}
+
+/// NodeServer(host, port, cert_path, key_path, client_ca_path, handler): HTTPS for clients with a certificate of the CA or an
+/// Authorization header. With only the header, the user is `system:anonymous`, and the handler has to check it. `handler(call)`
+/// gets each request on some thread, returns immediately, and answers the NodeCall at any time.
+#[pyclass(frozen, module = "knarr._core")]
+struct NodeServer {
+    at: SocketAddr,
+    core: Arc<Core>,
+    tls: Arc<ServerTls>,
+    certificate: PathBuf,
+    key: PathBuf,
+    client_ca: PathBuf,
+    stop: watch::Sender<bool>,
+    serving: Mutex<Option<(u16, tokio::task::JoinHandle<std::io::Result<()>>)>>,
+}
+
+#[pymethods]
+impl NodeServer {
+    /// Raises OSError for unreadable files, ValueError for invalid contents.
+    #[new]
+    fn new(
+        host: &str,
+        port: u16,
+        cert_path: PathBuf,
+        key_path: PathBuf,
+        client_ca_path: PathBuf,
+        handler: Py<PyAny>,
+    ) -> PyResult<Self> {
+        let host: IpAddr = host.parse().map_err(|error| PyValueError::new_err(format!("{host}: {error}")))?;
+        let (certificate, key, ca) =
+            (std::fs::read(&cert_path)?, std::fs::read(&key_path)?, std::fs::read(&client_ca_path)?);
+        // HTTP/1.1 only, because upgrades need it, and a kubelet's clients use it.
+        let tls = ServerTls::new(&certificate, &key, &ca, &[b"http/1.1"]).map_err(value_error)?;
+        let handler = Arc::new(PyHandler(Arc::new(handler)));
+        Ok(Self {
+            at: SocketAddr::new(host, port),
+            core: Arc::new(Core { handler, revocations: Arc::default() }),
+            tls: Arc::new(tls),
+            certificate: cert_path,
+            key: key_path,
+            client_ca: client_ca_path,
+            stop: watch::Sender::new(false),
+            serving: Mutex::default(),
+        })
+    }
+
+    /// Listen and serve. Returns the port. Raises OSError (port in use).
+    fn start(&self, py: Python<'_>) -> PyResult<u16> {
+        let listener = py.detach(|| listen::bind(self.at))?;
+        let port = listener.local_addr()?.port();
+        let serving = runtime()?.spawn(self.core.clone().serve(listener, self.tls.clone(), self.stop.subscribe()));
+        *self.serving.lock() = Some((port, serving));
+        Ok(port)
+    }
+
+    /// The port it listens on; 0 before `start`.
+    #[getter]
+    fn port(&self) -> u16 {
+        self.serving.lock().as_ref().map_or(0, |(port, _)| *port)
+    }
+
+    /// Read the files of the certificate and of the clients' CA again. Raises OSError, ValueError.
+    fn reload_certificate(&self) -> PyResult<()> {
+        let (certificate, key) = (std::fs::read(&self.certificate)?, std::fs::read(&self.key)?);
+        let ca = std::fs::read(&self.client_ca)?;
+        let reloaded = self.tls.certificate.reload(&certificate, &key).and_then(|()| self.tls.set_client_ca(&ca));
+        reloaded.map_err(value_error)
+    }
+
+    /// Reject the certificates of a host that joined before `valid_from` (seconds since the epoch).
+    fn revoke(&self, host: &str, valid_from: i64) {
+        self.core.revocations.set(host, valid_from);
+    }
+
+    /// Stop serving; streams are closed after a second.
+    fn stop(&self, py: Python<'_>) -> PyResult<()> {
+        self.stop.send_replace(true);
+        let serving = self.serving.lock().take();
+        let runtime = runtime()?;
+        if let Some((_, task)) = serving {
+            // A task that panicked has stopped too.
+            let _ = py.detach(|| runtime.block_on(task));
+        }
+        Ok(())
+    }
+}
+
+pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_class::<NodeServer>()?;
+    m.add_class::<NodeCall>()
+}

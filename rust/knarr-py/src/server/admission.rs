@@ -1,0 +1,31 @@
+//! The type check of ValidatingAdmissionPolicies.
+
+use knarr_admission::types;
+use knarr_value::{Value, json};
+use pyo3::prelude::*;
+
+use crate::errors::value_error;
+
+fn parse_json(bytes: &[u8]) -> PyResult<Value> {
+    json::from_slice(bytes).map_err(value_error)
+}
+
+#[pyfunction]
+#[pyo3(signature = (policy, kinds, params=None))]
+fn check_types(
+    py: Python<'_>,
+    policy: &[u8],
+    kinds: Vec<(String, Vec<u8>)>,
+    params: Option<&[u8]>,
+) -> PyResult<Vec<(String, String)>> {
+    py.detach(|| {
+        let kinds =
+            kinds.into_iter().map(|(name, schema)| Ok((name, parse_json(&schema)?))).collect::<PyResult<Vec<_>>>()?;
+        let params = params.map(parse_json).transpose()?;
+        Ok(types::check(&parse_json(policy)?, &kinds, params.as_ref()))
+    })
+}
+
+pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_function(wrap_pyfunction!(check_types, m)?)
+}

@@ -1,0 +1,405 @@
+//! `Gateway`: the HTTP side of the API server, configured by Python. It calls cold routes on a few threads of their
+//! own.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use knarr_authz::{Attributes, Decision, Target};
+use knarr_base::Term;
+use knarr_gateway::authn::StoredObjects;
+use knarr_gateway::authn::oidc::Configuration;
+use knarr_gateway::authn::token::{Signer, public_key_from_pem};
+use knarr_gateway::cold::Reads;
+use knarr_gateway::flow::FlowLimits;
+use knarr_gateway::gateway::{BODY_BYTES_MAX, REQUEST_TIMEOUT, anonymous_paths};
+use knarr_gateway::proxy::Kubelets;
+use knarr_gateway::statics::Document;
+use knarr_gateway::tls::{ServerTls, client_config};
+use knarr_gateway::{Config, Gateway as Core, listen, native};
+use knarr_io::SystemClock;
+use parking_lot::Mutex;
+use pyo3::exceptions::{PyKeyError, PyOSError, PyRuntimeError, PyValueError};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+use tokio::sync::watch;
+
+use crate::errors::value_error;
+use crate::runtime::runtime;
+use crate::server::machinery::PyMachinery;
+use crate::server::routes::{Handlers, PyColdRequest, PyRoute};
+use crate::server::user::{PyUser, extract_user};
+
+/// Code, content type, body and headers of the response to a request from this process.
+type InProcessResponse<'py> = (u16, String, Bound<'py, PyBytes>, BTreeMap<String, String>);
+
+/// The TLS settings of a listener, and the files they were read from.
+struct Listener {
+    tls: Arc<ServerTls>,
+    certificate: PathBuf,
+    key: PathBuf,
+}
+
+/// Gateway(machinery, *, client_ca, ca, token_signing_key, token_keys, issuer, audiences, kubelet_client_cert,
+/// kubelet_client_key, anonymous_paths): authentication, authorization, flow control and routes in front of
+/// a Machinery. All keys and certificates are PEM bytes.
+#[pyclass(frozen, module = "knarr._core")]
+pub(crate) struct Gateway {
+    core: Arc<Core>,
+    client_ca: Mutex<Vec<u8>>,
+    handlers: Arc<Handlers>,
+    stop: watch::Sender<bool>,
+    listeners: Mutex<Vec<Listener>>,
+    serving: Mutex<Vec<tokio::task::JoinHandle<std::io::Result<()>>>>,
+    texts: Arc<Mutex<BTreeMap<String, String>>>,
+}
+
+#[pymethods]
+impl Gateway {
+    /// Raises ValueError for unusable keys and certificates, and OSError if a thread cannot be started.
+    #[new]
+    #[pyo3(signature = (machinery, *, client_ca, ca, token_signing_key, kubelet_client_cert, kubelet_client_key,
+        issuer="https://kubernetes.default.svc.cluster.local".to_owned(), audiences=None, token_keys=Vec::new(),
+        anonymous=None))]
+    #[allow(clippy::too_many_arguments)] // Keyword arguments of a Python constructor.
+    fn new(
+        machinery: PyRef<'_, PyMachinery>,
+        client_ca: Vec<u8>,
+        ca: Vec<u8>,
+        token_signing_key: Vec<u8>,
+        kubelet_client_cert: Vec<u8>,
+        kubelet_client_key: Vec<u8>,
+        issuer: String,
+        audiences: Option<Vec<String>>,
+        token_keys: Vec<Vec<u8>>,
+        anonymous: Option<Vec<String>>,
+    ) -> PyResult<Self> {
+        let older_keys: Result<Vec<_>, _> = token_keys.iter().map(|pem| public_key_from_pem(pem)).collect();
+        let kubelets =
+            Kubelets { tls: client_config(&ca, &kubelet_client_cert, &kubelet_client_key).map_err(value_error)? };
+        let config = Config {
+            audiences: audiences.unwrap_or_else(|| vec![issuer.clone()]),
+            issuer,
+            signer: Signer::from_pem(&token_signing_key).map_err(value_error)?,
+            older_keys: older_keys.map_err(value_error)?,
+            kubelets,
+            flow: FlowLimits::default(),
+            anonymous_paths: anonymous.unwrap_or_else(anonymous_paths),
+            body_bytes_max: BODY_BYTES_MAX,
+            request_timeout: REQUEST_TIMEOUT,
+        };
+        let core = Core::new(machinery.shared(), Arc::new(SystemClock), config)
+            .map_err(|error| PyOSError::new_err(error.to_string()))?;
+        native::serve(&core);
+        let texts: Arc<Mutex<BTreeMap<String, String>>> = Arc::default();
+        let shown = texts.clone();
+        core.metrics.add_source(Box::new(move |out| shown.lock().values().for_each(|text| out.push_str(text))));
+        let stop = watch::Sender::new(false);
+        let (hub, mut stopped) = (Arc::clone(machinery.shared().hub()), stop.subscribe());
+        runtime()?.spawn(async move {
+            tokio::select! {
+                () = hub.pace() => {}
+                _ = stopped.wait_for(|stop| *stop) => {}
+            }
+        });
+        Ok(Self {
+            core,
+            client_ca: Mutex::new(client_ca),
+            handlers: Arc::new(Handlers::start()?),
+            stop,
+            listeners: Mutex::default(),
+            serving: Mutex::default(),
+            texts,
+        })
+    }
+
+    /// Add a route. `pattern` looks like `/a/{name}/b`, and may end in `{rest...}`.
+    ///
+    /// - handler: runs in a thread pool, and returns (code, content_type, body[, headers]). The body is bytes or a
+    ///   ResponseStream. An exception is logged, and the response is then 500.
+    /// - authorizes: the handler checks permissions itself, so users need none for the path.
+    /// - reads: the fields of each [`Reads`], in order.
+    #[pyo3(signature = (method, pattern, handler, *, authorizes=false, reads=Vec::new()))]
+    fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool, reads: Vec<[String; 5]>) {
+        let named = |[resource, subresource, namespace_from, name_from, when]: [String; 5]| Reads {
+            resource,
+            subresource,
+            namespace_from,
+            name_from,
+            when,
+        };
+        let reads = reads.into_iter().map(named).collect();
+        let route = PyRoute { handler: Arc::new(handler), handlers: Arc::clone(&self.handlers), authorizes, reads };
+        self.core.cold.add(method, pattern, Arc::new(route));
+    }
+
+    /// Remove the handler for `method` at `pattern`. Raises KeyError if there is none.
+    fn remove_route(&self, method: &str, pattern: &str) -> PyResult<()> {
+        let removed = self.core.cold.remove(method, pattern);
+        removed.then_some(()).ok_or_else(|| PyKeyError::new_err(format!("{method} {pattern} is not answered")))
+    }
+
+    /// Serve [(content_type, body)] at `path`. Clients without a preference get the first one. immutable: a URL with
+    /// `?hash=ETAG` may be cached forever.
+    #[pyo3(signature = (path, documents, etag="", *, immutable=false))]
+    fn set_static(&self, path: &str, documents: Vec<(String, Vec<u8>)>, etag: &str, immutable: bool) -> PyResult<()> {
+        let documents: PyResult<Vec<Document>> = documents
+            .into_iter()
+            .map(|(content_type, body)| {
+                let content_type = content_type.parse().map_err(value_error)?;
+                Ok(Document { content_type, body: body.into(), etag: etag.to_owned(), immutable })
+            })
+            .collect();
+        for document in documents? {
+            self.core.statics.set(path, document);
+        }
+        Ok(())
+    }
+
+    fn remove_static(&self, path: &str) {
+        self.core.statics.remove(path);
+    }
+
+    /// Listen and serve. Call this once per listener. port 0: any free port. Returns the port. Raises OSError (port in
+    /// use), ValueError (certificate).
+    fn serve(&self, py: Python<'_>, host: &str, port: u16, cert_path: PathBuf, key_path: PathBuf) -> PyResult<u16> {
+        let host: IpAddr = host.parse().map_err(value_error)?;
+        let alpn: [&[u8]; 2] = [b"h2", b"http/1.1"];
+        let (certificate, key) = (std::fs::read(&cert_path)?, std::fs::read(&key_path)?);
+        let tls = Arc::new(ServerTls::new(&certificate, &key, &self.client_ca.lock(), &alpn).map_err(value_error)?);
+        let listener = py.detach(|| listen::bind(SocketAddr::new(host, port)))?;
+        let bound = listener.local_addr()?.port();
+        let serving = runtime()?.spawn(self.core.clone().serve(listener, tls.clone(), self.stop.subscribe()));
+        self.serving.lock().push(serving);
+        self.listeners.lock().push(Listener { tls, certificate: cert_path, key: key_path });
+        Ok(bound)
+    }
+
+    /// Reload the files of the serving certificates, for new connections. Raises OSError, ValueError; then the old
+    /// certificates stay in use.
+    fn reload_certificates(&self) -> PyResult<()> {
+        for listener in self.listeners.lock().iter() {
+            let (certificate, key) = (std::fs::read(&listener.certificate)?, std::fs::read(&listener.key)?);
+            listener.tls.certificate.reload(&certificate, &key).map_err(value_error)?;
+        }
+        Ok(())
+    }
+
+    /// Use another certificate (PEM) for connections to kubelets. Raises ValueError; then the old one stays in use.
+    fn set_kubelet_client(&self, ca: &[u8], certificate: &[u8], key: &[u8]) -> PyResult<()> {
+        let tls = client_config(ca, certificate, key).map_err(value_error)?;
+        self.core.kubelets.store(Arc::new(Kubelets { tls }));
+        Ok(())
+    }
+
+    /// Replace the client CA and the token keys. Raises ValueError.
+    fn set_keys(&self, client_ca: Vec<u8>, token_signing_key: &[u8], token_keys: Vec<Vec<u8>>) -> PyResult<()> {
+        let signer = Signer::from_pem(token_signing_key).map_err(value_error)?;
+        let others = token_keys.iter().map(|pem| public_key_from_pem(pem));
+        let keys: Result<_, _> = [Ok(signer.public_key())].into_iter().chain(others).collect();
+        self.core.tokens.set_keys(keys.map_err(value_error)?);
+        self.core.signer.store(Arc::new(signer));
+        self.listeners.lock().iter().try_for_each(|each| each.tls.set_client_ca(&client_ca)).map_err(value_error)?;
+        *self.client_ca.lock() = client_ca;
+        Ok(())
+    }
+
+    /// Use an AuthenticationConfiguration (JSON), and accept its tokens with these algorithms. Raises ValueError.
+    fn set_authentication(&self, configuration: &[u8], algorithms: Vec<String>) -> PyResult<()> {
+        let configuration = Configuration::parse(configuration).map_err(value_error)?;
+        self.core.login.configure(configuration, algorithms, runtime()?.handle());
+        Ok(())
+    }
+
+    /// Raises ValueError, as `FIELD: reason`, if `set_authentication` would.
+    #[staticmethod]
+    fn check_authentication(configuration: &[u8]) -> PyResult<()> {
+        Configuration::parse(configuration).map(drop).map_err(value_error)
+    }
+
+    /// For each OIDC provider: its issuer, the number of its keys, and why they could not be fetched last time, or "".
+    fn providers(&self) -> Vec<(String, usize, String)> {
+        self.core.login.providers()
+    }
+
+    /// Set the header of /readyz that names this master's group.
+    fn set_group(&self, header: &str) -> PyResult<()> {
+        self.core.health.set_group(header).map_err(value_error)
+    }
+
+    /// Set a named check of /readyz.
+    fn set_ready(&self, name: &str, passed: bool) {
+        self.core.health.set(name, passed);
+    }
+
+    /// Set a named check of /livez and /readyz.
+    fn set_live(&self, name: &str, passed: bool) {
+        self.core.health.set_live(name, passed);
+    }
+
+    /// The term in which this server leads; 0 if it does not. Returns as soon as the term differs from `known`, and in
+    /// any case after `seconds` or a `stop`.
+    fn leads(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {
+        let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
+        let runtime = runtime()?;
+        let mut stop = self.stop.subscribe();
+        let news = async {
+            tokio::select! {
+                term = self.core.leads(Term(known), wait) => term.0,
+                _ = stop.wait_for(|stop| *stop) => known,
+            }
+        };
+        Ok(py.detach(|| runtime.block_on(news)))
+    }
+
+    /// Whether controllers follow the leadership of this server.
+    fn has_controllers(&self) -> bool {
+        self.core.has_controllers()
+    }
+
+    /// The revision of the last changed CRD or APIService since the start. Returns as soon as it differs from
+    /// `known`, and in any case after `seconds` or a `stop`.
+    fn defined(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {
+        let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
+        let runtime = runtime()?;
+        let mut stop = self.stop.subscribe();
+        let news = async {
+            tokio::select! {
+                revision = self.core.definitions.changed(known, wait) => revision,
+                _ = stop.wait_for(|stop| *stop) => known,
+            }
+        };
+        Ok(py.detach(|| runtime.block_on(news)))
+    }
+
+    /// Record that all CRDs and APIServices up to this revision are being served.
+    fn serve_defined(&self, revision: u64) {
+        self.core.definitions.serve(revision);
+    }
+
+    /// The text of /metrics.
+    fn metrics(&self, py: Python<'_>) -> String {
+        py.detach(|| self.core.metrics_text())
+    }
+
+    /// Show `text` (in Prometheus' format) at /metrics. It replaces earlier text with the same name.
+    fn set_metrics(&self, name: String, text: String) {
+        self.texts.lock().insert(name, text);
+    }
+
+    /// The user of a service-account token and its matching audiences; None if it is not valid.
+    fn review_token(&self, py: Python<'_>, token: &str, audiences: Vec<String>) -> Option<(PyUser, Vec<String>)> {
+        let core = &self.core;
+        let reviewed = py.detach(|| core.tokens.review(token, &audiences, core.now(), &StoredObjects(&core.machinery)));
+        reviewed.map(|(user, audiences)| (PyUser(user), audiences))
+    }
+
+    /// Returns (allowed, reason). attributes: verb, and either path or group, resource, subresource, namespace and
+    /// name.
+    fn authorize(
+        &self,
+        user: &Bound<'_, PyAny>,
+        attributes: BTreeMap<String, Option<String>>,
+    ) -> PyResult<(bool, String)> {
+        let user = extract_user(user)?;
+        let text = |key: &str| attributes.get(key).and_then(Option::as_deref).unwrap_or_default();
+        let target = match text("path") {
+            "" => Target::Resource {
+                group: text("group"),
+                resource: text("resource"),
+                subresource: text("subresource"),
+                namespace: text("namespace"),
+                name: text("name"),
+                node_name: None,
+            },
+            path => Target::Path(path),
+        };
+        let attributes = Attributes { verb: text("verb"), target };
+        Ok(match self.core.authorizer.authorize(&user, &attributes) {
+            Decision::Allowed => (true, self.core.authorizer.explain(&user, &attributes).unwrap_or_default()),
+            Decision::Denied(reason) => (false, reason),
+        })
+    }
+
+    /// The PolicyRules that RBAC grants a user in a namespace, without empty fields.
+    fn rules_for(
+        &self,
+        user: &Bound<'_, PyAny>,
+        namespace: &str,
+    ) -> PyResult<Vec<BTreeMap<&'static str, Vec<String>>>> {
+        let rules = self.core.authorizer.rules_for(&extract_user(user)?, namespace).into_iter().map(|rule| {
+            let fields = [
+                ("verbs", rule.verbs),
+                ("apiGroups", rule.groups),
+                ("resources", rule.resources),
+                ("resourceNames", rule.names),
+                ("nonResourceURLs", rule.urls),
+            ];
+            fields.into_iter().filter(|(_, values)| !values.is_empty()).collect()
+        });
+        Ok(rules.collect())
+    }
+
+    /// Sign the claims (a JSON object) as a service-account token, ES256.
+    fn sign_token(&self, claims: &[u8]) -> PyResult<String> {
+        self.core.signer.load().sign(claims).map_err(|error| PyRuntimeError::new_err(error.to_string()))
+    }
+
+    /// The public keys of tokens as a JSON Web Key Set.
+    fn jwks(&self) -> String {
+        self.core.tokens.jwks()
+    }
+
+    /// Send a request within this process as `user`, through authorization, flow control and routes. Returns (code,
+    /// content_type, body, headers). uri: path and query. Raises ValueError for an invalid URI or a watch.
+    #[pyo3(signature = (user, method, uri, body=Vec::new(), headers=BTreeMap::new()))]
+    fn call<'py>(
+        &self,
+        py: Python<'py>,
+        user: &Bound<'py, PyAny>,
+        method: &str,
+        uri: &str,
+        body: Vec<u8>,
+        headers: BTreeMap<String, String>,
+    ) -> PyResult<InProcessResponse<'py>> {
+        let user = Arc::new(extract_user(user)?);
+        let runtime = runtime()?;
+        let answer = py.detach(|| {
+            let headers = knarr_gateway::cold::header_map(&headers);
+            runtime.block_on(self.core.clone().call_in_process(user, method, uri, headers, body.into()))
+        });
+        let answer = answer.map_err(|status| PyValueError::new_err(status.message))?;
+        let headers: BTreeMap<String, String> =
+            knarr_gateway::cold::header_texts(answer.headers()).into_iter().collect();
+        let content_type = headers.get("content-type").cloned().unwrap_or_default();
+        Ok((answer.status().as_u16(), content_type, PyBytes::new(py, answer.body()), headers))
+    }
+
+    /// Stop listening and serving. Returns when all current requests have ended, at most after two seconds.
+    fn stop(&self, py: Python<'_>) -> PyResult<()> {
+        self.stop.send_replace(true);
+        let serving = std::mem::take(&mut *self.serving.lock());
+        let runtime = runtime()?;
+        py.detach(|| {
+            for task in serving {
+                // A task that panicked has stopped too.
+                let _ = runtime.block_on(task);
+            }
+        });
+        Ok(())
+    }
+}
+
+impl Gateway {
+    pub(crate) fn core(&self) -> &Arc<Core> {
+        &self.core
+    }
+}
+
+pub(crate) fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
+    m.add_class::<Gateway>()?;
+    m.add_class::<PyUser>()?;
+    m.add_class::<PyColdRequest>()
+}
