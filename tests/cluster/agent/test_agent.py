@@ -13,6 +13,7 @@ import time
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.config import instance_id
@@ -281,9 +282,8 @@ async def test_a_crashed_agent_is_followed_by_one_that_adopts_its_containerd(con
     await node.until_ready("p")
     assert node.agent is not None
     process = Containerd(node.config).running()
-    crashed, node.agent = node.agent, None
-    crashed._containerd = None
-    await crashed.__aexit__(None, None, None)
+    node.agent.containerd.stop = AsyncMock()  # A crashed agent does not stop its containerd.
+    await node.stop_agent()
     await node.start_agent()
     assert Containerd(node.config).running() == process
     # The status names a new generation once the new agent has synced the pod.
