@@ -36,13 +36,13 @@ def quote(value: object) -> str:
     return json.dumps(text, ensure_ascii=False) if not text or any(c.isspace() or c in '"=' for c in text) else text
 
 
-def log_to_stderr() -> None:
+def log_to_stderr(level: str = "info") -> None:
     """Log in this format, unless the program has configured logging itself."""
     handler = logging.StreamHandler(sys.stderr)
     formatter = FieldFormatter("%(asctime)s.%(msecs)03dZ %(levelname)s %(name)s %(message)s", "%Y-%m-%dT%H:%M:%S")
     formatter.converter = time.gmtime
     handler.setFormatter(formatter)
-    logging.basicConfig(level=logging.INFO, handlers=[handler])
+    logging.basicConfig(level=LEVELS[level], handlers=[handler])
 
 
 def set_level(level: str) -> None:

@@ -8,6 +8,7 @@ from knarr.cli import options
 from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load, resolve_data_dir, saved_settings
+from knarr.kits.log_format import log_to_stderr
 
 
 @click.command()
@@ -19,6 +20,7 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
 
     With --purge, lists what is affected, and asks on a terminal.
     """
+    log_to_stderr("warning")
     directory = resolve_data_dir(data_dir)
     if not saved_settings(directory) and lifecycle.remove_orphaned_cluster(directory, lifecycle.say_on_stderr):
         return

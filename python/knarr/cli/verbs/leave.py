@@ -9,6 +9,7 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
+from knarr.kits.log_format import log_to_stderr
 
 
 @click.command()
@@ -19,6 +20,7 @@ def command(data_dir: str | None, yes: bool) -> None:
 
     Lists what is affected, and asks on a terminal. Volumes are kept unless their policy is known to be Delete.
     """
+    log_to_stderr("warning")
     config = load(data_dir)
 
     def confirm() -> None:

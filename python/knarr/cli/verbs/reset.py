@@ -8,6 +8,7 @@ from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.config import resolve_data_dir
 from knarr.cluster.hosts import deletion
+from knarr.kits.log_format import log_to_stderr
 
 
 @click.command()
@@ -23,4 +24,5 @@ def command(data_dir: str | None, yes: bool) -> None:
     def confirm(question: str) -> None:
         click.confirm(question, abort=True, err=True)
 
+    log_to_stderr("warning")
     deletion.purge(resolve_data_dir(data_dir), lifecycle.say_on_stderr, None if yes else confirm)

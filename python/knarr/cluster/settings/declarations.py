@@ -264,7 +264,7 @@ class Config:
     pod_max_pids: int = setting(
         "number",
         "COUNT",
-        "The most processes in one pod.  [default: {}, no limit]",
+        "The most processes in one pod.  [default: {}, its namespace's share]",
         default=-1,
         check=parsing.check_max_pids,
     )
