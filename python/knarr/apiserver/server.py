@@ -327,8 +327,7 @@ class ApiServer:
                 if "dryRun" in request.query and route.method != "GET" and route.pattern.startswith(_NO_DRY_RUN):
                     raise StatusError.bad_request("dryRun is not supported")
                 with self._route_time.turn(request.user):
-                    answer = route.handler(self, request)
-                answer = route.handler(context, request)
+                    answer = route.handler(context, request)
                 if isinstance(answer, StreamedResponse):
                     return 200, answer.content_type, self._start_stream(request.user, answer), {}
             except StatusError as error:
