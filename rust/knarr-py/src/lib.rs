@@ -6,6 +6,7 @@ use pyo3::prelude::*;
 
 mod client;
 mod errors;
+mod logging;
 mod metrics;
 mod node;
 mod runtime;
@@ -26,6 +27,7 @@ fn core(m: &Bound<'_, PyModule>) -> PyResult<()> {
     client::ownership::register(m)?;
     client::transport::register(m)?;
     client::view::register(m)?;
+    logging::register(m)?;
     metrics::register(m)?;
     node::dns::register(m)?;
     node::forwarder::register(m)?;
