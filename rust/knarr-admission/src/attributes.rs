@@ -56,7 +56,7 @@ impl Kind {
     }
 }
 
-pub fn names(kind: &CompiledKind) -> (Resource, Kind) {
+pub fn resource_and_kind(kind: &CompiledKind) -> (Resource, Kind) {
     let (group, version) = (kind.group.clone(), kind.version.clone());
     let resource = Resource { group: group.clone(), version: version.clone(), plural: kind.plural.clone() };
     (resource, Kind { group, version, kind: kind.kind.clone() })

@@ -4,21 +4,21 @@
 
 use std::collections::BTreeSet;
 
-use knarr_cel::activation::{Activation, Compiled, Variables};
+use knarr_cel::activation::{Activation, CompiledExpression, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::{Type, Val};
 use knarr_value::Value;
 
 use crate::attributes::{Attributes, Cluster};
-use crate::matching::Equivalent;
-use crate::variables::{NULL, Seen, authorize};
+use crate::matching::MatchedVersion;
+use crate::variables::{NULL, RequestVariables, authorize};
 
 /// The cost budget of all conditions per request, in CEL's units.
 const BUDGET: u64 = 2_500_000;
 
 #[derive(Debug, Default)]
 pub struct Conditions {
-    all: Vec<Compiled>,
+    all: Vec<CompiledExpression>,
     /// Conditions cannot use a policy's variables.
     none: Variables,
 }
@@ -26,12 +26,12 @@ pub struct Conditions {
 impl Conditions {
     /// The list `matchConditions` of a webhook.
     pub fn compile(match_conditions: &Value) -> Self {
-        Self::with(match_conditions, &Environment::new(false))
+        Self::compile_with(match_conditions, &Environment::new(false))
     }
 
-    pub(crate) fn with(match_conditions: &Value, environment: &Environment) -> Self {
+    pub(crate) fn compile_with(match_conditions: &Value, environment: &Environment) -> Self {
         let list = match_conditions.as_list().unwrap_or_default().iter();
-        let compile = |one: &Value| Compiled::new(one.str_at(&["expression"]), environment, &[Type::Bool]);
+        let compile = |one: &Value| CompiledExpression::new(one.str_at(&["expression"]), environment, &[Type::Bool]);
         Self { all: list.map(compile).collect(), none: Variables::default() }
     }
 
@@ -45,25 +45,30 @@ impl Conditions {
     pub fn matches(
         &self,
         request: &Attributes<'_>,
-        equivalent: &Equivalent,
+        equivalent: &MatchedVersion,
         cluster: &dyn Cluster,
     ) -> Result<bool, String> {
         if self.all.is_empty() {
             return Ok(true);
         }
-        self.hold(request, &Seen::new(request, equivalent, &request.resource, cluster), &NULL, cluster)
+        self.matches_with_params(
+            request,
+            &RequestVariables::new(request, equivalent, &request.resource, cluster),
+            &NULL,
+            cluster,
+        )
     }
 
     /// Like `matches`, for a policy with parameters.
-    pub(crate) fn hold(
+    pub(crate) fn matches_with_params(
         &self,
         request: &Attributes<'_>,
-        seen: &Seen<'_>,
+        seen: &RequestVariables<'_>,
         params: &Value,
         cluster: &dyn Cluster,
     ) -> Result<bool, String> {
         let ask = |question: &knarr_cel::Access, verb: &str| authorize(request, cluster, question, verb);
-        let mut activation = Activation::new(&seen.given(&NULL, params, true), &self.none, BUDGET, &ask);
+        let mut activation = Activation::new(&seen.inputs(&NULL, params, true), &self.none, BUDGET, &ask);
         let (mut wrong, mut all) = (Vec::new(), true);
         for condition in &self.all {
             match activation.run(condition).map_err(|exhausted| exhausted.to_string())? {
@@ -88,15 +93,15 @@ fn aggregate(errors: &[String]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Fixed, attributes, json};
+    use crate::testing::{FakeCluster, attributes, json};
 
     fn matches(conditions: &[&str]) -> Result<bool, String> {
         let list = conditions.iter().map(|source| knarr_value::value!({"name": "a", "expression": (*source)}));
         let conditions = Conditions::compile(&list.collect());
         let pod = json(r#"{"metadata":{"name":"a","labels":{"app":"web"}}}"#);
         let request = attributes(&pod);
-        let equivalent = Equivalent { resource: request.resource.clone(), kind: request.kind.clone() };
-        conditions.matches(&request, &equivalent, &Fixed::default())
+        let equivalent = MatchedVersion { resource: request.resource.clone(), kind: request.kind.clone() };
+        conditions.matches(&request, &equivalent, &FakeCluster::default())
     }
 
     #[test]

@@ -9,16 +9,16 @@ use crate::webhook::Webhook;
 
 /// The compiled objects of the group admissionregistration.k8s.io.
 #[derive(Debug, Default)]
-pub struct Configured {
+pub struct AdmissionConfig {
     /// The webhooks in call order, which is by the name of their configuration.
     pub mutating: Vec<Webhook>,
     pub validating: Vec<Webhook>,
     pub policies: Policies,
 }
 
-impl Configured {
+impl AdmissionConfig {
     /// Rebuilds the configuration. `all` returns the objects of a resource, sorted by name.
-    pub fn renewed(&self, all: impl Fn(&str) -> Vec<Arc<Value>>) -> Self {
+    pub fn rebuild(&self, all: impl Fn(&str) -> Vec<Arc<Value>>) -> Self {
         let webhooks = |plural: &str| {
             let mut found = Vec::new();
             for configuration in all(plural) {
@@ -34,7 +34,7 @@ impl Configured {
         Self {
             mutating: webhooks("mutatingwebhookconfigurations"),
             validating: webhooks("validatingwebhookconfigurations"),
-            policies: self.policies.renewed(&policies, &bindings),
+            policies: self.policies.rebuild(&policies, &bindings),
         }
     }
 
@@ -43,15 +43,15 @@ impl Configured {
     }
 
     /// Whether requests for a resource may evaluate CEL expressions.
-    pub fn evaluates(&self, group: &str, plural: &str) -> bool {
+    pub fn may_evaluate_cel(&self, group: &str, plural: &str) -> bool {
         let mut webhooks = self.mutating.iter().chain(&self.validating);
-        webhooks.any(|webhook| webhook.has_conditions() && webhook.concerns(group, plural))
-            || self.policies.concerns(group, plural)
+        webhooks.any(|webhook| webhook.has_conditions() && webhook.may_match(group, plural))
+            || self.policies.may_match(group, plural)
     }
 
     /// Whether any webhook or policy may match requests for a resource.
-    pub fn concerns(&self, group: &str, plural: &str) -> bool {
+    pub fn may_match(&self, group: &str, plural: &str) -> bool {
         let mut webhooks = self.mutating.iter().chain(&self.validating);
-        webhooks.any(|webhook| webhook.concerns(group, plural)) || self.policies.concerns(group, plural)
+        webhooks.any(|webhook| webhook.may_match(group, plural)) || self.policies.may_match(group, plural)
     }
 }

@@ -12,18 +12,18 @@ pub mod attributes;
 pub mod conditions;
 pub mod config;
 pub mod matching;
+pub mod param_access;
 pub mod policies;
 mod policy;
-pub mod references;
 #[cfg(test)]
 mod testing;
-pub mod types;
+pub mod type_check;
 mod variables;
 pub mod webhook;
 
-pub use attributes::{Access, Attributes, Cluster, Kind, Operation, Resource, Verdict, names};
+pub use attributes::{Access, Attributes, Cluster, Kind, Operation, Resource, Verdict, resource_and_kind};
 pub use conditions::Conditions;
-pub use config::Configured;
-pub use matching::{Equivalent, Matching};
-pub use policies::{Checked, Policies};
-pub use webhook::{Admitted, Place, Refused, Target, Webhook};
+pub use config::AdmissionConfig;
+pub use matching::{MatchedVersion, Matcher};
+pub use policies::{Policies, PolicyOutcome};
+pub use webhook::{Endpoint, Rejection, Target, Webhook, WebhookResponse};

@@ -29,21 +29,21 @@ enum Scope {
 
 /// The version in which a webhook or policy gets the object.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Equivalent {
+pub struct MatchedVersion {
     pub resource: Resource,
     pub kind: Kind,
 }
 
 /// An error that prevents deciding whether a request matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unclear {
+pub enum MatchError {
     NoNamespace(String),
     Selector(String),
 }
 
 /// The conditions of a webhook, or `matchConstraints` and `matchResources` of policies.
 #[derive(Debug)]
-pub struct Matching {
+pub struct Matcher {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
     /// Matches every resource. It is set for policies without rules.
@@ -102,14 +102,14 @@ pub fn is_exempt(resource: &Resource) -> bool {
     resource.group == GROUP
 }
 
-impl Matching {
+impl Matcher {
     /// The conditions of a webhook.
-    pub fn of_webhook(webhook: &Value) -> Self {
+    pub fn from_webhook(webhook: &Value) -> Self {
         Self::new(webhook, "rules")
     }
 
     /// `matchConstraints` of a policy, or `matchResources` of a binding.
-    pub fn of_policy(constraints: &Value) -> Self {
+    pub fn from_policy(constraints: &Value) -> Self {
         let mut matching = Self::new(constraints, "resourceRules");
         matching.all = matching.rules.is_empty();
         matching
@@ -136,7 +136,7 @@ impl Matching {
     }
 
     /// Whether any rule names the resource or one of its subresources. Versions and all other criteria are ignored.
-    pub fn concerns(&self, group: &str, plural: &str) -> bool {
+    pub fn may_match(&self, group: &str, plural: &str) -> bool {
         let has = |list: &[Str], wanted: &str| list.iter().any(|one| one == "*" || one == wanted);
         self.all
             || self.rules.iter().any(|rule| {
@@ -149,19 +149,23 @@ impl Matching {
     }
 
     /// Returns the version in which the request matches, or None if it does not match.
-    pub fn matches(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Option<Equivalent>, Unclear> {
+    pub fn matches(
+        &self,
+        request: &Attributes<'_>,
+        cluster: &dyn Cluster,
+    ) -> Result<Option<MatchedVersion>, MatchError> {
         // A selector error matters only if everything else matches.
         let namespace = self.namespace_matches(request, cluster);
         if namespace == Ok(false) {
             return Ok(None);
         }
         let object = self.object_matches(request);
-        if object == Ok(false) || self.rule_of(&self.excluded, request, cluster).is_some() {
+        if object == Ok(false) || self.match_rules(&self.excluded, request, cluster).is_some() {
             return Ok(None);
         }
         let found = match self.all {
-            true => Some(Equivalent { resource: request.resource.clone(), kind: request.kind.clone() }),
-            false => self.rule_of(&self.rules, request, cluster),
+            true => Some(MatchedVersion { resource: request.resource.clone(), kind: request.kind.clone() }),
+            false => self.match_rules(&self.rules, request, cluster),
         };
         let Some(found) = found else { return Ok(None) };
         namespace?;
@@ -169,9 +173,9 @@ impl Matching {
         Ok(Some(found))
     }
 
-    fn rule_of(&self, rules: &[Rule], request: &Attributes<'_>, cluster: &dyn Cluster) -> Option<Equivalent> {
+    fn match_rules(&self, rules: &[Rule], request: &Attributes<'_>, cluster: &dyn Cluster) -> Option<MatchedVersion> {
         if rules.iter().any(|rule| rule.matches(request, &request.resource)) {
-            return Some(Equivalent { resource: request.resource.clone(), kind: request.kind.clone() });
+            return Some(MatchedVersion { resource: request.resource.clone(), kind: request.kind.clone() });
         }
         if !self.equivalent || rules.is_empty() {
             return None;
@@ -179,15 +183,15 @@ impl Matching {
         let others = cluster.equivalents(&request.resource, request.subresource);
         let mut pairs = rules.iter().flat_map(|rule| others.iter().map(move |other| (rule, other)));
         let (_, (resource, kind)) = pairs.find(|(rule, (resource, _))| rule.matches(request, resource))?;
-        Some(Equivalent { resource: resource.clone(), kind: kind.clone() })
+        Some(MatchedVersion { resource: resource.clone(), kind: kind.clone() })
     }
 
-    fn namespace_matches(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<bool, Unclear> {
+    fn namespace_matches(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<bool, MatchError> {
         let of_namespace = request.resource.is_namespace();
         if request.namespace.is_empty() && !of_namespace {
             return Ok(true);
         }
-        let selector = self.namespaces.as_ref().map_err(|why| Unclear::Selector(why.clone()))?;
+        let selector = self.namespaces.as_ref().map_err(|why| MatchError::Selector(why.clone()))?;
         if selector.is_everything() {
             return Ok(true);
         }
@@ -196,12 +200,12 @@ impl Matching {
             return Ok(selector.matches(&labels(object)));
         }
         let namespace = cluster.read("", "namespaces", "", request.namespace);
-        let namespace = namespace.ok_or_else(|| Unclear::NoNamespace(request.namespace.to_owned()))?;
+        let namespace = namespace.ok_or_else(|| MatchError::NoNamespace(request.namespace.to_owned()))?;
         Ok(selector.matches(&labels(&namespace)))
     }
 
-    fn object_matches(&self, request: &Attributes<'_>) -> Result<bool, Unclear> {
-        let selector = self.objects.as_ref().map_err(|why| Unclear::Selector(why.clone()))?;
+    fn object_matches(&self, request: &Attributes<'_>) -> Result<bool, MatchError> {
+        let selector = self.objects.as_ref().map_err(|why| MatchError::Selector(why.clone()))?;
         let matches = |object: &Value| selector.matches(&labels(object));
         Ok(selector.is_everything() || request.object.is_some_and(matches) || request.old.is_some_and(matches))
     }
@@ -214,15 +218,15 @@ fn labels(object: &Value) -> Option<&Map> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Fixed, attributes, json};
+    use crate::testing::{FakeCluster, attributes, json};
 
     #[test]
     fn rules_name_operations_and_resources() {
-        let cluster = Fixed::default();
+        let cluster = FakeCluster::default();
         let pod = json(r#"{"metadata":{"name":"a","labels":{"app":"web"}}}"#);
         let mut request = attributes(&pod);
         let matches = |webhook: &str, request: &Attributes<'_>| {
-            Matching::of_webhook(&json(webhook)).matches(request, &cluster).expect("it is clear").is_some()
+            Matcher::from_webhook(&json(webhook)).matches(request, &cluster).expect("it is clear").is_some()
         };
         let rule = |operation: &str, resource: &str, more: &str| {
             format!(
@@ -246,12 +250,12 @@ mod tests {
     #[test]
     fn selectors_are_about_the_namespace_and_either_object() {
         let namespace = r#"{"metadata":{"name":"a","labels":{"team":"red"}}}"#;
-        let cluster = Fixed::with("", "namespaces", "", "a", namespace);
+        let cluster = FakeCluster::with("", "namespaces", "", "a", namespace);
         let pod = json(r#"{"metadata":{"name":"a","labels":{"app":"web"}}}"#);
         let plain = json(r#"{"metadata":{"name":"a"}}"#);
         let mut request = attributes(&plain);
         let matches =
-            |policy: &str, request: &Attributes<'_>| Matching::of_policy(&json(policy)).matches(request, &cluster);
+            |policy: &str, request: &Attributes<'_>| Matcher::from_policy(&json(policy)).matches(request, &cluster);
         let by_label = r#"{"objectSelector":{"matchLabels":{"app":"web"}}}"#;
         assert_eq!(matches(by_label, &request), Ok(None));
         request.old = Some(&pod);
@@ -259,7 +263,7 @@ mod tests {
         let by_team = r#"{"namespaceSelector":{"matchLabels":{"team":"red"}}}"#;
         assert!(matches(by_team, &request).is_ok_and(|found| found.is_some()));
         request.namespace = "b";
-        assert_eq!(matches(by_team, &request), Err(Unclear::NoNamespace("b".to_owned())));
+        assert_eq!(matches(by_team, &request), Err(MatchError::NoNamespace("b".to_owned())));
         assert!(matches("{}", &request).is_ok_and(|found| found.is_some()));
     }
 }

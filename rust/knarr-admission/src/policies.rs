@@ -5,17 +5,17 @@
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-use knarr_schema::admission::{Denied, not_found};
+use knarr_schema::admission::{Denial, not_found};
 use knarr_value::selector::LabelSelector;
 use knarr_value::{Value, quote, value};
 
 use crate::attributes::{Attributes, Cluster, Kind};
-use crate::matching::{GROUP, Matching, Unclear};
+use crate::matching::{GROUP, MatchError, Matcher};
 use crate::policy::{Failure, Findings, Policy};
-use crate::variables::{NULL, Seen, namespace};
+use crate::variables::{NULL, RequestVariables, namespace_object};
 
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
-const FAILURE: &str = "validation.policy.admission.k8s.io/validation_failure";
+const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
 /// Resources that policies never apply to: the policies themselves, so that a broken one can be fixed, and reviews,
 /// which the cluster depends on.
 const EXEMPT: [(&str, &str); 8] = [
@@ -37,7 +37,7 @@ pub struct Policies(Vec<(Arc<Policy>, Vec<Binding>)>);
 struct Binding {
     name: String,
     /// None matches every request that the policy matches.
-    matching: Option<Matching>,
+    matching: Option<Matcher>,
     params: Option<ParamRef>,
     /// Deny, Warn, Audit
     actions: Vec<String>,
@@ -54,9 +54,9 @@ struct ParamRef {
 
 /// The combined result of all policies for a request.
 #[derive(Debug, Default)]
-pub struct Checked {
+pub struct PolicyOutcome {
     pub warnings: Vec<String>,
-    pub denied: Option<Denied>,
+    pub denied: Option<Denial>,
     /// Audit annotations, with unique keys.
     pub annotations: Vec<(String, String)>,
 }
@@ -68,7 +68,7 @@ impl Binding {
         let actions = spec.get("validationActions").and_then(Value::as_list).unwrap_or_default();
         Self {
             name: binding.str_at(&["metadata", "name"]).to_owned(),
-            matching: part("matchResources").map(Matching::of_policy),
+            matching: part("matchResources").map(Matcher::from_policy),
             params: part("paramRef").map(|given| ParamRef {
                 name: given.str_at(&["name"]).to_owned(),
                 namespace: given.str_at(&["namespace"]).to_owned(),
@@ -83,7 +83,7 @@ impl Binding {
         }
     }
 
-    fn does(&self, action: &str) -> bool {
+    fn has_action(&self, action: &str) -> bool {
         self.actions.iter().any(|one| one == action)
     }
 }
@@ -96,7 +96,7 @@ fn params(
     cluster: &dyn Cluster,
 ) -> Result<Vec<Arc<Value>>, String> {
     let (Some(kind), Some(wanted)) = (kind, wanted) else { return Ok(vec![Arc::new(Value::Null)]) };
-    let Some((resource, namespaced)) = cluster.resource_of(kind) else { return Err(unknown(kind)) };
+    let Some((resource, namespaced)) = cluster.resource_of(kind) else { return Err(unknown_kind_message(kind)) };
     let namespace = match (namespaced, wanted.namespace.as_str()) {
         (true, "") if request.namespace.is_empty() => {
             let why = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
@@ -126,25 +126,25 @@ fn params(
     Ok(found)
 }
 
-fn unknown(kind: &Kind) -> String {
+fn unknown_kind_message(kind: &Kind) -> String {
     let Kind { group, version, kind } = kind;
     format!("failed to find resource referenced by paramKind: '{group}/{version}, Kind={kind}'")
 }
 
-fn unclear(why: Unclear) -> String {
+fn match_error_message(why: MatchError) -> String {
     match why {
-        Unclear::NoNamespace(name) => not_found("namespaces", &name).message,
-        Unclear::Selector(why) => why,
+        MatchError::NoNamespace(name) => not_found("namespaces", &name).message,
+        MatchError::Selector(why) => why,
     }
 }
 
 impl Policies {
     pub fn new(policies: &[Arc<Value>], bindings: &[Arc<Value>]) -> Self {
-        Self::default().renewed(policies, bindings)
+        Self::default().rebuild(policies, bindings)
     }
 
     /// Rebuilds the policies, compiling only those that have changed.
-    pub fn renewed(&self, policies: &[Arc<Value>], bindings: &[Arc<Value>]) -> Self {
+    pub fn rebuild(&self, policies: &[Arc<Value>], bindings: &[Arc<Value>]) -> Self {
         let compiled = policies.iter().filter_map(|policy| {
             let metadata = |field: &str| policy.str_at(&["metadata", field]);
             let name = metadata("name");
@@ -167,21 +167,27 @@ impl Policies {
     }
 
     /// Whether any policy names the resource, ignoring all other criteria.
-    pub fn concerns(&self, group: &str, plural: &str) -> bool {
-        self.0.iter().any(|(policy, _)| policy.matching.concerns(group, plural))
+    pub fn may_match(&self, group: &str, plural: &str) -> bool {
+        self.0.iter().any(|(policy, _)| policy.matching.may_match(group, plural))
     }
 
-    pub fn check(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Checked {
-        let mut checked = Checked::default();
+    pub fn check(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> PolicyOutcome {
+        let mut checked = PolicyOutcome::default();
         let (group, plural) = (request.resource.group.as_str(), request.resource.plural.as_str());
         if self.0.is_empty() || EXEMPT.contains(&(group, plural)) {
             return checked;
         }
         let around = OnceCell::new();
-        for (policy, bindings) in self.0.iter().filter(|(policy, _)| policy.matching.concerns(group, plural)) {
-            let mut run =
-                Run { policy, request, cluster, around: &around, checked: &mut checked, annotations: Vec::new() };
-            if let Err(denied) = run.policy(bindings) {
+        for (policy, bindings) in self.0.iter().filter(|(policy, _)| policy.matching.may_match(group, plural)) {
+            let mut run = Evaluation {
+                policy,
+                request,
+                cluster,
+                namespace_object: &around,
+                checked: &mut checked,
+                annotations: Vec::new(),
+            };
+            if let Err(denied) = run.evaluate_bindings(bindings) {
                 checked.denied = Some(*denied);
                 return checked;
             }
@@ -191,30 +197,30 @@ impl Policies {
 }
 
 /// The evaluation of one policy for one request.
-struct Run<'a> {
+struct Evaluation<'a> {
     policy: &'a Policy,
     request: &'a Attributes<'a>,
     cluster: &'a dyn Cluster,
     /// The value of `namespaceObject`; None if the namespace does not exist.
-    around: &'a OnceCell<Option<Value>>,
-    checked: &'a mut Checked,
+    namespace_object: &'a OnceCell<Option<Value>>,
+    checked: &'a mut PolicyOutcome,
     /// Audit annotations, with the different values of all bindings.
     annotations: Vec<(String, Vec<String>)>,
 }
 
-impl<'a> Run<'a> {
+impl<'a> Evaluation<'a> {
     /// Evaluates the policy for each binding. Fails if the request's namespace does not exist.
-    fn policy(&mut self, bindings: &[Binding]) -> Result<(), Box<Denied>> {
+    fn evaluate_bindings(&mut self, bindings: &[Binding]) -> Result<(), Box<Denial>> {
         let found = match self.policy.matching.matches(self.request, self.cluster) {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(()),
             Err(why) => {
-                self.misconfigured(None, &unclear(why));
+                self.report_misconfiguration(None, &match_error_message(why));
                 return Ok(());
             }
         };
         if let Some(kind) = self.policy.params.as_ref().filter(|kind| self.cluster.resource_of(kind).is_none()) {
-            self.misconfigured(None, &unknown(kind));
+            self.report_misconfiguration(None, &unknown_kind_message(kind));
             return Ok(());
         }
         let seen = OnceCell::new();
@@ -223,7 +229,7 @@ impl<'a> Run<'a> {
                 None | Some(Ok(Some(_))) => {}
                 Some(Ok(None)) => continue,
                 Some(Err(why)) => {
-                    self.misconfigured(Some(binding), &unclear(why));
+                    self.report_misconfiguration(Some(binding), &match_error_message(why));
                     continue;
                 }
             }
@@ -231,15 +237,15 @@ impl<'a> Run<'a> {
             {
                 Ok(params) => params,
                 Err(why) => {
-                    self.misconfigured(Some(binding), &why);
+                    self.report_misconfiguration(Some(binding), &why);
                     continue;
                 }
             };
             let around = self.namespace()?;
-            let seen = seen.get_or_init(|| Seen::new(self.request, &found, &found.resource, self.cluster));
+            let seen = seen.get_or_init(|| RequestVariables::new(self.request, &found, &found.resource, self.cluster));
             for params in params {
                 let findings = self.policy.check(self.request, seen, around, &params, self.cluster);
-                self.take(binding, findings);
+                self.apply_findings(binding, findings);
             }
         }
         for (key, values) in std::mem::take(&mut self.annotations) {
@@ -249,26 +255,26 @@ impl<'a> Run<'a> {
     }
 
     /// Returns `namespaceObject`, which is null for cluster-scoped objects, including Namespaces.
-    fn namespace(&self) -> Result<&'a Value, Box<Denied>> {
+    fn namespace(&self) -> Result<&'a Value, Box<Denial>> {
         let Kind { group, version, kind } = &self.request.kind;
         let of_namespace = (group.as_str(), version.as_str(), kind.as_str()) == ("", "v1", "Namespace");
         let name = if of_namespace { "" } else { self.request.namespace };
-        let found = self.around.get_or_init(|| match name {
+        let found = self.namespace_object.get_or_init(|| match name {
             "" => Some(Value::Null),
-            name => self.cluster.read("", "namespaces", "", name).map(|stored| namespace(&stored)),
+            name => self.cluster.read("", "namespaces", "", name).map(|stored| namespace_object(&stored)),
         });
         found.as_ref().ok_or_else(|| Box::new(not_found("namespaces", name)))
     }
 
-    fn take(&mut self, binding: &Binding, findings: Findings) {
+    fn apply_findings(&mut self, binding: &Binding, findings: Findings) {
         for failure in findings.failures {
-            if binding.does("Deny") {
+            if binding.has_action("Deny") {
                 self.deny(Some(binding), &failure.message, failure.reason);
             }
-            if binding.does("Audit") {
-                self.annotate(FAILURE.to_owned(), self.described(binding, &failure));
+            if binding.has_action("Audit") {
+                self.annotate(FAILURE_ANNOTATION.to_owned(), self.describe_failure(binding, &failure));
             }
-            if binding.does("Warn") {
+            if binding.has_action("Warn") {
                 let (policy, binding, why) = (&self.policy.name, &binding.name, &failure.message);
                 let warning = format!(
                     "Validation failed for ValidatingAdmissionPolicy '{policy}' with binding '{binding}': {why}"
@@ -291,7 +297,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn described(&self, binding: &Binding, failure: &Failure) -> String {
+    fn describe_failure(&self, binding: &Binding, failure: &Failure) -> String {
         let described = value!([{
             "message": (failure.message.as_str()),
             "policy": (self.policy.name.as_str()),
@@ -310,7 +316,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn misconfigured(&mut self, binding: Option<&Binding>, why: &str) {
+    fn report_misconfiguration(&mut self, binding: Option<&Binding>, why: &str) {
         if !self.policy.ignores_errors {
             let what = if binding.is_some() { "binding" } else { "policy" };
             self.deny(binding, &format!("failed to configure {what}: {why}"), "Invalid");
@@ -324,11 +330,11 @@ impl<'a> Run<'a> {
         }
         let by = binding.map_or_else(String::new, |binding| format!(" with binding '{}'", binding.name));
         let why = format!("ValidatingAdmissionPolicy '{}'{by} denied request: {why}", self.policy.name);
-        self.checked.denied = Some(denied(self.request, why, reason));
+        self.checked.denied = Some(build_denial(self.request, why, reason));
     }
 }
 
-fn denied(request: &Attributes<'_>, why: String, reason: &'static str) -> Denied {
+fn build_denial(request: &Attributes<'_>, why: String, reason: &'static str) -> Denial {
     let object = request.object.unwrap_or(&NULL);
     let names = [request.name, object.str_at(&["metadata", "name"]), object.str_at(&["metadata", "generateName"])];
     let name = names.into_iter().find(|name| !name.is_empty()).unwrap_or("Unknown");
@@ -336,7 +342,7 @@ fn denied(request: &Attributes<'_>, why: String, reason: &'static str) -> Denied
         "" => request.resource.plural.to_string(),
         group => format!("{}.{group}", request.resource.plural),
     };
-    Denied {
+    Denial {
         code: match reason {
             "Forbidden" => 403,
             "Unauthorized" => 401,
@@ -355,7 +361,7 @@ fn denied(request: &Attributes<'_>, why: String, reason: &'static str) -> Denied
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Fixed, attributes, json};
+    use crate::testing::{FakeCluster, attributes, json};
 
     const PODS: &str = r#""matchConstraints":{"resourceRules":[{"operations":["*"],"apiGroups":[""],"apiVersions":["v1"],"resources":["pods"]}]}"#;
 
@@ -369,13 +375,13 @@ mod tests {
         Policies::new(&[object("p", &format!("{PODS},{policy}"))], &[binding])
     }
 
-    fn check(policy: &str, binding: &str, cluster: &Fixed) -> Checked {
+    fn check(policy: &str, binding: &str, cluster: &FakeCluster) -> PolicyOutcome {
         let pod = json(r#"{"metadata":{"name":"a"},"spec":{"replicas":3}}"#);
         policies(policy, binding).check(&attributes(&pod), cluster)
     }
 
-    fn cluster() -> Fixed {
-        Fixed::with("", "namespaces", "", "a", r#"{"metadata":{"name":"a","labels":{"team":"red"}}}"#)
+    fn cluster() -> FakeCluster {
+        FakeCluster::with("", "namespaces", "", "a", r#"{"metadata":{"name":"a","labels":{"team":"red"}}}"#)
     }
 
     const WRONG: &str = r#""validations":[{"expression":"object.spec.replicas < 3","message":"too many"}]"#;
@@ -396,7 +402,7 @@ mod tests {
         let warning = "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': too many";
         assert_eq!(checked.warnings, [warning]);
         let described = r#"[{"message":"too many","policy":"p","binding":"b","expressionIndex":0,"validationActions":["Warn","Audit"]}]"#;
-        assert_eq!(checked.annotations, [(FAILURE.to_owned(), described.to_owned())]);
+        assert_eq!(checked.annotations, [(FAILURE_ANNOTATION.to_owned(), described.to_owned())]);
     }
 
     #[test]
@@ -437,7 +443,8 @@ mod tests {
     fn expressions_see_the_namespace() {
         let policy = r#""validations":[{"expression":"namespaceObject.metadata.labels.team == 'blue'"}]"#;
         assert!(check(policy, r#""validationActions":["Deny"]"#, &cluster()).denied.is_some());
-        let denied = check(policy, r#""validationActions":["Deny"]"#, &Fixed::default()).denied.expect("no namespace");
+        let denied =
+            check(policy, r#""validationActions":["Deny"]"#, &FakeCluster::default()).denied.expect("no namespace");
         assert_eq!((denied.code, denied.message.as_str()), (404, "namespaces \"a\" not found"));
     }
 
@@ -474,8 +481,8 @@ mod tests {
     fn unchanged_policies_are_not_compiled_again() {
         let old = policies(WRONG, r#""validationActions":["Deny"]"#);
         let binding = object("b", r#""policyName":"p","validationActions":["Warn"]"#);
-        let new = old.renewed(&[object("p", "")], std::slice::from_ref(&binding));
+        let new = old.rebuild(&[object("p", "")], std::slice::from_ref(&binding));
         assert!(Arc::ptr_eq(&old.0[0].0, &new.0[0].0));
-        assert!(new.0[0].1[0].does("Warn"));
+        assert!(new.0[0].1[0].has_action("Warn"));
     }
 }

@@ -2,20 +2,20 @@
 //!
 //! Source: apiserver `pkg/admission/plugin/policy/validating/validator.go`.
 
-use knarr_cel::activation::{Activation, Compiled, Variables};
+use knarr_cel::activation::{Activation, CompiledExpression, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::{Access, Type, Val};
 use knarr_value::Value;
 
 use crate::attributes::{Attributes, Cluster, Kind};
 use crate::conditions::Conditions;
-use crate::matching::Matching;
-use crate::variables::{Seen, authorize};
+use crate::matching::Matcher;
+use crate::variables::{RequestVariables, authorize};
 
 /// The cost budget of all validations per request, in CEL's units. Audit annotations have an equal one.
 const BUDGET: u64 = 10_000_000;
 /// The cost limit of one expression.
-const CALL_MAX: u64 = 1_000_000;
+const CALL_COST_MAX: u64 = 1_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub struct Policy {
     /// The object from which it was compiled.
     pub uid: String,
     pub resource_version: String,
-    pub matching: Matching,
+    pub matching: Matcher,
     /// The kind of its parameters.
     pub params: Option<Kind>,
     /// `failurePolicy: Ignore`: evaluation errors are ignored.
@@ -32,14 +32,14 @@ pub struct Policy {
     conditions: Conditions,
     variables: Variables,
     validations: Vec<Validation>,
-    annotations: Vec<(String, Compiled)>,
+    annotations: Vec<(String, CompiledExpression)>,
 }
 
 #[derive(Debug)]
 struct Validation {
-    expression: Compiled,
+    expression: CompiledExpression,
     message: String,
-    message_expression: Option<Compiled>,
+    message_expression: Option<CompiledExpression>,
     reason: &'static str,
 }
 
@@ -63,7 +63,7 @@ pub struct Findings {
 }
 
 /// Maps a validation's `reason` to a Status reason.
-fn reason(given: &str) -> &'static str {
+fn status_reason(given: &str) -> &'static str {
     match given {
         "Forbidden" => "Forbidden",
         "RequestEntityTooLarge" => "RequestEntityTooLarge",
@@ -72,7 +72,7 @@ fn reason(given: &str) -> &'static str {
     }
 }
 
-pub fn kind_of(param_kind: &Value) -> Kind {
+pub fn parse_param_kind(param_kind: &Value) -> Kind {
     let api_version = param_kind.str_at(&["apiVersion"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     Kind { group: group.into(), version: version.into(), kind: param_kind.str_at(&["kind"]).into() }
@@ -84,7 +84,7 @@ impl Policy {
         let list = |field: &str| spec.get(field).and_then(Value::as_list).unwrap_or_default().iter();
         let text = |of: &Value, field: &str| of.str_at(&[field]).to_owned();
         let metadata = |field: &str| policy.str_at(&["metadata", field]).to_owned();
-        let params = spec.get("paramKind").filter(|kind| !kind.is_null()).map(kind_of);
+        let params = spec.get("paramKind").filter(|kind| !kind.is_null()).map(parse_param_kind);
         let plain = Environment::new(params.is_some());
         let mut environment = plain.clone().with_variables();
         let mut variables = Variables::default();
@@ -93,24 +93,25 @@ impl Policy {
         }
         let unasked = environment.without_authorizer();
         let validation = |one: &Value| Validation {
-            expression: Compiled::new(one.str_at(&["expression"]), &environment, &[Type::Bool]),
+            expression: CompiledExpression::new(one.str_at(&["expression"]), &environment, &[Type::Bool]),
             message: text(one, "message"),
             message_expression: Some(one.str_at(&["messageExpression"]))
                 .filter(|source| !source.is_empty())
-                .map(|source| Compiled::new(source, &unasked, &[Type::Str])),
-            reason: reason(one.str_at(&["reason"])),
+                .map(|source| CompiledExpression::new(source, &unasked, &[Type::Str])),
+            reason: status_reason(one.str_at(&["reason"])),
         };
         let annotation = |one: &Value| {
-            let value = Compiled::new(one.str_at(&["valueExpression"]), &environment, &[Type::Str, Type::Null]);
+            let value =
+                CompiledExpression::new(one.str_at(&["valueExpression"]), &environment, &[Type::Str, Type::Null]);
             (text(one, "key"), value)
         };
         Self {
             name: metadata("name"),
             uid: metadata("uid"),
             resource_version: metadata("resourceVersion"),
-            matching: Matching::of_policy(spec.get("matchConstraints").unwrap_or(&Value::Null)),
+            matching: Matcher::from_policy(spec.get("matchConstraints").unwrap_or(&Value::Null)),
             ignores_errors: spec.str_at(&["failurePolicy"]) == "Ignore",
-            conditions: Conditions::with(spec.get("matchConditions").unwrap_or(&Value::Null), &plain),
+            conditions: Conditions::compile_with(spec.get("matchConditions").unwrap_or(&Value::Null), &plain),
             validations: list("validations").map(validation).collect(),
             annotations: list("auditAnnotations").map(annotation).collect(),
             params,
@@ -119,7 +120,7 @@ impl Policy {
     }
 
     /// The result if the policy cannot be evaluated at all.
-    fn failed(&self, why: impl ToString) -> Findings {
+    fn error_findings(&self, why: impl ToString) -> Findings {
         let failure = Failure { index: 0, message: why.to_string(), reason: "Invalid" };
         Findings { failures: if self.ignores_errors { Vec::new() } else { vec![failure] }, ..Findings::default() }
     }
@@ -128,32 +129,32 @@ impl Policy {
     pub fn check(
         &self,
         request: &Attributes<'_>,
-        seen: &Seen<'_>,
+        seen: &RequestVariables<'_>,
         namespace: &Value,
         params: &Value,
         cluster: &dyn Cluster,
     ) -> Findings {
-        match self.conditions.hold(request, seen, params, cluster) {
-            Err(why) => return self.failed(why),
+        match self.conditions.matches_with_params(request, seen, params, cluster) {
+            Err(why) => return self.error_findings(why),
             Ok(false) => return Findings::default(),
             Ok(true) => {}
         }
         let ask = |question: &Access, verb: &str| authorize(request, cluster, question, verb);
-        let mut activation = Activation::new(&seen.given(namespace, params, true), &self.variables, BUDGET, &ask);
+        let mut activation = Activation::new(&seen.inputs(namespace, params, true), &self.variables, BUDGET, &ask);
         let mut results = Vec::with_capacity(self.validations.len());
         for validation in &self.validations {
             match activation.run(&validation.expression) {
                 Ok(result) => results.push(result.map(|value| matches!(value, Val::Bool(true)))),
-                Err(exhausted) => return self.failed(exhausted),
+                Err(exhausted) => return self.error_findings(exhausted),
             }
         }
         // Messages and annotations cannot use the authorizer.
-        let given = seen.given(namespace, params, false);
+        let given = seen.inputs(namespace, params, false);
         let budget = activation.budget();
-        let messages = if results.iter().all(|result| *result == Ok(true)) && self.messages_max() <= budget {
+        let messages = if results.iter().all(|result| *result == Ok(true)) && self.messages_cost_max() <= budget {
             Ok(Vec::new())
         } else {
-            self.messages(&mut Activation::new(&given, &self.variables, budget, &ask))
+            self.eval_messages(&mut Activation::new(&given, &self.variables, budget, &ask))
         };
         let mut findings = Findings::default();
         for (index, (result, validation)) in results.into_iter().zip(&self.validations).enumerate() {
@@ -175,7 +176,7 @@ impl Policy {
         let mut activation = Activation::new(&given, &self.variables, BUDGET, &ask);
         for (key, value) in &self.annotations {
             match activation.run(value) {
-                Err(exhausted) => return self.failed(exhausted),
+                Err(exhausted) => return self.error_findings(exhausted),
                 Ok(Ok(Val::Str(text))) if !text.trim().is_empty() => {
                     findings.annotations.push((key.clone(), text.trim().to_owned()));
                 }
@@ -187,13 +188,13 @@ impl Policy {
     }
 
     /// The worst-case cost of all messages. If the budget covers it, they need not be evaluated for a valid request.
-    fn messages_max(&self) -> u64 {
+    fn messages_cost_max(&self) -> u64 {
         let messages = self.validations.iter().filter(|validation| validation.message_expression.is_some()).count();
-        if messages == 0 { 0 } else { (messages + self.variables.len()) as u64 * CALL_MAX }
+        if messages == 0 { 0 } else { (messages + self.variables.len()) as u64 * CALL_COST_MAX }
     }
 
     /// Evaluates the `messageExpression` of each validation.
-    fn messages<'a>(&'a self, activation: &mut Activation<'a, '_>) -> Result<Vec<Option<String>>, String> {
+    fn eval_messages<'a>(&'a self, activation: &mut Activation<'a, '_>) -> Result<Vec<Option<String>>, String> {
         let one = |validation: &'a Validation| {
             let Some(expression) = &validation.message_expression else { return Ok(None) };
             let result = activation.run(expression).map_err(|why| format!("failed messageExpression: {why}"))?;
@@ -219,20 +220,20 @@ impl Validation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::matching::Equivalent;
-    use crate::testing::{Fixed, attributes, json};
+    use crate::matching::MatchedVersion;
+    use crate::testing::{FakeCluster, attributes, json};
     use crate::variables::NULL;
 
     fn check(spec: &str) -> Findings {
         let policy = Policy::compile(&json(&format!(r#"{{"metadata":{{"name":"p"}},"spec":{spec}}}"#)));
         let pod = json(r#"{"metadata":{"name":"a","labels":{"app":"web"}},"spec":{"replicas":3}}"#);
-        let (request, cluster) = (attributes(&pod), Fixed::default());
-        let wanted = Equivalent { resource: request.resource.clone(), kind: request.kind.clone() };
-        let seen = Seen::new(&request, &wanted, &request.resource, &cluster);
+        let (request, cluster) = (attributes(&pod), FakeCluster::default());
+        let wanted = MatchedVersion { resource: request.resource.clone(), kind: request.kind.clone() };
+        let seen = RequestVariables::new(&request, &wanted, &request.resource, &cluster);
         policy.check(&request, &seen, &NULL, &NULL, &cluster)
     }
 
-    fn said(spec: &str) -> Vec<String> {
+    fn failure_message(spec: &str) -> Vec<String> {
         check(spec).failures.into_iter().map(|failure| failure.message).collect()
     }
 
@@ -240,24 +241,27 @@ mod tests {
     fn a_failed_validation_has_a_message() {
         let wrong = r#""expression":" object.spec.replicas < 3 ""#;
         assert_eq!(
-            said(&format!(r#"{{"validations":[{{{wrong}}}]}}"#)),
+            failure_message(&format!(r#"{{"validations":[{{{wrong}}}]}}"#)),
             ["failed expression: object.spec.replicas < 3"]
         );
-        assert_eq!(said(&format!(r#"{{"validations":[{{{wrong},"message":" too many "}}]}}"#)), ["too many"]);
+        assert_eq!(
+            failure_message(&format!(r#"{{"validations":[{{{wrong},"message":" too many "}}]}}"#)),
+            ["too many"]
+        );
         let computed = r#""message":"m","messageExpression":"'has ' + string(object.spec.replicas)""#;
-        assert_eq!(said(&format!(r#"{{"validations":[{{{wrong},{computed}}}]}}"#)), ["has 3"]);
+        assert_eq!(failure_message(&format!(r#"{{"validations":[{{{wrong},{computed}}}]}}"#)), ["has 3"]);
         let useless = r#""message":"m","messageExpression":"object.nope.nope + ''""#;
-        assert_eq!(said(&format!(r#"{{"validations":[{{{wrong},{useless}}}]}}"#)), ["m"]);
-        assert!(said(r#"{"validations":[{"expression":"object.spec.replicas == 3"}]}"#).is_empty());
+        assert_eq!(failure_message(&format!(r#"{{"validations":[{{{wrong},{useless}}}]}}"#)), ["m"]);
+        assert!(failure_message(r#"{"validations":[{"expression":"object.spec.replicas == 3"}]}"#).is_empty());
     }
 
     #[test]
     fn errors_count_unless_they_are_ignored() {
         let validations = r#""validations":[{"expression":"object.nope"},{"expression":"object.nope == 1"}]"#;
-        let errors = said(&format!("{{{validations}}}"));
+        let errors = failure_message(&format!("{{{validations}}}"));
         assert_eq!(errors[0], "compilation error: must evaluate to bool but got dyn");
         assert_eq!(errors[1], "expression 'object.nope == 1' resulted in error: no such key: nope");
-        assert!(said(&format!(r#"{{"failurePolicy":"Ignore",{validations}}}"#)).is_empty());
+        assert!(failure_message(&format!(r#"{{"failurePolicy":"Ignore",{validations}}}"#)).is_empty());
     }
 
     #[test]

@@ -32,12 +32,12 @@ pub fn attributes(object: &Value) -> Attributes<'_> {
 }
 
 /// Group, plural, namespace and name of an object, and the object.
-type Stored = ([String; 4], Arc<Value>);
+type StoredObject = ([String; 4], Arc<Value>);
 
 #[derive(Default)]
-pub struct Fixed(Vec<Stored>);
+pub struct FakeCluster(Vec<StoredObject>);
 
-impl Fixed {
+impl FakeCluster {
     pub fn with(group: &str, plural: &str, namespace: &str, name: &str, object: &str) -> Self {
         Self::default().and(group, plural, namespace, name, object)
     }
@@ -48,7 +48,7 @@ impl Fixed {
     }
 }
 
-impl Cluster for Fixed {
+impl Cluster for FakeCluster {
     /// Allows `get` only.
     fn authorize(&self, _user: &User, access: &Access<'_>) -> Verdict {
         Verdict { allowed: access.verb == "get", reason: String::new() }

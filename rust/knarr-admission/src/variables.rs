@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use knarr_base::User;
-use knarr_cel::activation::Given;
+use knarr_cel::activation::Inputs;
 use knarr_cel::{Access as Question, Decision};
 use knarr_value::selector::FieldSelector;
 use knarr_value::{Map, Str, Value, value};
 
 use crate::attributes::{Access, Attributes, Cluster, Kind, Resource};
-use crate::matching::Equivalent;
+use crate::matching::MatchedVersion;
 
 pub static NULL: Value = Value::Null;
 
@@ -29,7 +29,7 @@ const METADATA: [&str; 12] = [
     "finalizers",
 ];
 
-pub struct Seen<'a> {
+pub struct RequestVariables<'a> {
     object: Cow<'a, Value>,
     old: Cow<'a, Value>,
     request: Value,
@@ -37,9 +37,9 @@ pub struct Seen<'a> {
     resource: Question,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> RequestVariables<'a> {
     /// `resource` becomes `request.resource`.
-    pub fn new(request: &Attributes<'a>, wanted: &Equivalent, resource: &Resource, cluster: &dyn Cluster) -> Self {
+    pub fn new(request: &Attributes<'a>, wanted: &MatchedVersion, resource: &Resource, cluster: &dyn Cluster) -> Self {
         let same = wanted.kind == request.kind;
         let seen = |object: Option<&'a Value>| match object {
             None => Cow::Borrowed(&NULL),
@@ -49,7 +49,7 @@ impl<'a> Seen<'a> {
         Self {
             object: seen(request.object),
             old: seen(request.old),
-            request: describe(request, &wanted.kind, resource),
+            request: request_value(request, &wanted.kind, resource),
             resource: Question {
                 group: request.resource.group.to_string(),
                 resource: request.resource.plural.to_string(),
@@ -62,8 +62,8 @@ impl<'a> Seen<'a> {
     }
 
     /// The values of all variables. `authorizer` says whether expressions may use the authorizer.
-    pub fn given<'s>(&'s self, namespace: &'s Value, params: &'s Value, authorizer: bool) -> Given<'s> {
-        Given {
+    pub fn inputs<'s>(&'s self, namespace: &'s Value, params: &'s Value, authorizer: bool) -> Inputs<'s> {
+        Inputs {
             object: &self.object,
             old_object: &self.old,
             request: &self.request,
@@ -75,7 +75,7 @@ impl<'a> Seen<'a> {
 }
 
 /// An AdmissionRequest without the objects.
-fn describe(request: &Attributes<'_>, kind: &Kind, resource: &Resource) -> Value {
+fn request_value(request: &Attributes<'_>, kind: &Kind, resource: &Resource) -> Value {
     let named = |kind: &Kind| value!({"group": &kind.group, "version": &kind.version, "kind": &kind.kind});
     let of = |of: &Resource| value!({"group": &of.group, "version": &of.version, "resource": &of.plural});
     let texts = |list: &[String]| list.iter().collect::<Value>();
@@ -110,7 +110,7 @@ fn describe(request: &Attributes<'_>, kind: &Kind, resource: &Resource) -> Value
 }
 
 /// `namespaceObject`, from the stored Namespace.
-pub fn namespace(stored: &Value) -> Value {
+pub fn namespace_object(stored: &Value) -> Value {
     let mut seen = Map::new();
     for (name, field) in stored.as_map().into_iter().flatten() {
         match (name.as_str(), field) {
@@ -160,7 +160,7 @@ mod tests {
     fn empty_fields_of_the_request_are_absent() {
         let pod = json(r#"{"metadata":{"name":"a"}}"#);
         let request = attributes(&pod);
-        let described = describe(&request, &request.kind, &request.resource);
+        let described = request_value(&request, &request.kind, &request.resource);
         let names: Vec<&str> = described.as_map().expect("a map").keys().map(|name| name.as_str()).collect();
         let expected = [
             "uid",
@@ -185,6 +185,6 @@ mod tests {
             r#"{"kind":"Namespace","metadata":{"name":"a","managedFields":[],"labels":{"b":"c"}},"status":{"phase":"Active"}}"#,
         );
         let seen = json(r#"{"metadata":{"name":"a","labels":{"b":"c"}},"status":{"phase":"Active"}}"#);
-        assert_eq!(namespace(&stored), seen);
+        assert_eq!(namespace_object(&stored), seen);
     }
 }

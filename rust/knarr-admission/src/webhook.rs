@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use knarr_schema::admission::{Denied, not_found};
+use knarr_schema::admission::{Denial, not_found};
 use knarr_value::{Map, Str, Value, json, quote, value};
 
 use crate::attributes::{Attributes, Cluster, Kind, Resource};
 use crate::conditions::Conditions;
-use crate::matching::{Equivalent, Matching, Unclear};
+use crate::matching::{MatchError, MatchedVersion, Matcher};
 
 /// The address of a webhook and the CAs that verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    pub place: Place,
+    pub place: Endpoint,
     /// CAs in PEM; empty for those of the system.
     pub ca: Vec<u8>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Endpoint {
     Url(String),
     Service { namespace: String, name: String, port: u16, path: String },
 }
@@ -33,8 +33,8 @@ impl Target {
     pub fn new(of: &Value) -> Self {
         let ca = STANDARD.decode(of.str_at(&["caBundle"])).unwrap_or_default();
         let place = match of.get("service").filter(|service| !service.is_null()) {
-            None => Place::Url(of.str_at(&["url"]).to_owned()),
-            Some(service) => Place::Service {
+            None => Endpoint::Url(of.str_at(&["url"]).to_owned()),
+            Some(service) => Endpoint::Service {
                 namespace: service.str_at(&["namespace"]).to_owned(),
                 name: service.str_at(&["name"]).to_owned(),
                 port: service.get("port").and_then(Value::as_i64).and_then(|port| port.try_into().ok()).unwrap_or(443),
@@ -57,7 +57,7 @@ pub struct Webhook {
     /// `reinvocationPolicy: IfNeeded`.
     pub reinvoked: bool,
     dry_run: bool,
-    matching: Matching,
+    matching: Matcher,
     conditions: Conditions,
     /// The version of the AdmissionReview: the first one in its list that we know.
     version: &'static str,
@@ -65,9 +65,9 @@ pub struct Webhook {
 
 /// Why a request is not admitted.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Refused {
+pub enum Rejection {
     /// The namespace does not exist.
-    NoNamespace(Box<Denied>),
+    NoNamespace(Box<Denial>),
     /// 400 with this message.
     BadRequest(String),
     /// 403, about the request's object.
@@ -82,7 +82,7 @@ pub enum Refused {
 
 /// The response of a webhook that allowed the request.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Admitted {
+pub struct WebhookResponse {
     pub warnings: Vec<String>,
     /// A JSON patch for the object.
     pub patch: Option<Value>,
@@ -105,15 +105,15 @@ impl Webhook {
             optional: of.str_at(&["failurePolicy"]) == "Ignore",
             reinvoked: of.str_at(&["reinvocationPolicy"]) == "IfNeeded",
             dry_run: matches!(of.str_at(&["sideEffects"]), "None" | "NoneOnDryRun"),
-            matching: Matching::of_webhook(of),
+            matching: Matcher::from_webhook(of),
             conditions: Conditions::compile(of.get("matchConditions").unwrap_or(&Value::Null)),
             version: known.unwrap_or("v1"),
         }
     }
 
     /// Whether any rule names the resource, ignoring all other criteria.
-    pub fn concerns(&self, group: &str, plural: &str) -> bool {
-        self.matching.concerns(group, plural)
+    pub fn may_match(&self, group: &str, plural: &str) -> bool {
+        self.matching.may_match(group, plural)
     }
 
     pub fn has_conditions(&self) -> bool {
@@ -121,25 +121,29 @@ impl Webhook {
     }
 
     /// Returns the version in which the webhook gets the object, or None if the request does not match.
-    pub fn wants(&self, request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Option<Equivalent>, Refused> {
+    pub fn match_request(
+        &self,
+        request: &Attributes<'_>,
+        cluster: &dyn Cluster,
+    ) -> Result<Option<MatchedVersion>, Rejection> {
         let found = self.matching.matches(request, cluster).map_err(|unclear| match unclear {
-            Unclear::NoNamespace(name) => Refused::NoNamespace(Box::new(not_found("namespaces", &name))),
-            Unclear::Selector(why) => Refused::Internal(why),
+            MatchError::NoNamespace(name) => Rejection::NoNamespace(Box::new(not_found("namespaces", &name))),
+            MatchError::Selector(why) => Rejection::Internal(why),
         })?;
         let Some(found) = found else { return Ok(None) };
         let matches = match self.conditions.matches(request, &found, cluster) {
             Err(_) if self.optional => false,
-            matches => matches.map_err(Refused::Forbidden)?,
+            matches => matches.map_err(Rejection::Forbidden)?,
         };
         if matches && request.dry_run && !self.dry_run {
             let why = format!("admission webhook {} does not support dry run", quote(&self.name));
-            return Err(Refused::BadRequest(why));
+            return Err(Rejection::BadRequest(why));
         }
         Ok(matches.then_some(found))
     }
 
     /// The AdmissionReview to send. The request's objects are already in the version `found`.
-    pub fn review(&self, uid: &str, request: &Attributes<'_>, found: &Equivalent) -> Vec<u8> {
+    pub fn build_review(&self, uid: &str, request: &Attributes<'_>, found: &MatchedVersion) -> Vec<u8> {
         let resource = |of: &Resource| value!({ "group": &of.group, "version": &of.version, "resource": &of.plural });
         let kind = |of: &Kind| value!({ "group": &of.group, "version": &of.version, "kind": &of.kind });
         let mut asked = Map::new();
@@ -166,16 +170,16 @@ impl Webhook {
     }
 
     /// Parses the response. Fails if the webhook denied the request or the response is invalid.
-    pub fn read(&self, uid: &str, mutating: bool, answer: &[u8]) -> Result<Admitted, Refused> {
-        let invalid = |why: String| self.failed(&format!("received invalid webhook response: {why}"));
+    pub fn read(&self, uid: &str, mutating: bool, answer: &[u8]) -> Result<WebhookResponse, Rejection> {
+        let invalid = |why: String| self.call_error(&format!("received invalid webhook response: {why}"));
         let review =
-            json::from_slice(answer).map_err(|error| self.failed(&format!("failed to call webhook: {error}")))?;
+            json::from_slice(answer).map_err(|error| self.call_error(&format!("failed to call webhook: {error}")))?;
         let Some(response) = review.get("response").filter(|response| !response.is_null()) else {
             return Err(invalid("webhook response was absent".to_owned()));
         };
         let text = |field: &str| response.get(field).and_then(Value::as_str);
         let patch = patch_bytes(response.get("patch"));
-        let patch = patch.map_err(|why| self.failed(&format!("failed to call webhook: response.patch: {why}")))?;
+        let patch = patch.map_err(|why| self.call_error(&format!("failed to call webhook: response.patch: {why}")))?;
         let (patch, kind) = (Some(&patch[..]).filter(|patch| !patch.is_empty()), text("patchType"));
         if self.version == "v1" {
             let given = text("uid").unwrap_or("");
@@ -192,15 +196,15 @@ impl Webhook {
         let warnings = response.get("warnings").and_then(Value::as_list).unwrap_or_default();
         let warnings = warnings.iter().filter_map(Value::as_str).map(str::to_owned).collect();
         if response.get("allowed") != Some(&Value::Bool(true)) {
-            return Err(Refused::Status(self.denied(response.get("status")), warnings));
+            return Err(Rejection::Status(self.denial_status(response.get("status")), warnings));
         }
-        let mut admitted = Admitted { warnings, patch: None };
+        let mut admitted = WebhookResponse { warnings, patch: None };
         let Some(patch) = patch.filter(|_| mutating) else { return Ok(admitted) };
         if let Some(kind) = kind.filter(|kind| *kind != "JSONPatch" && self.version == "v1") {
-            return Err(self.failed(&format!("unsupported patch type {}", quote(kind))));
+            return Err(self.call_error(&format!("unsupported patch type {}", quote(kind))));
         }
-        admitted.patch = operations(patch)
-            .map_err(|why| self.failed(&format!("received undecodable patch in webhook response: {why}")))?;
+        admitted.patch = parse_patch(patch)
+            .map_err(|why| self.call_error(&format!("received undecodable patch in webhook response: {why}")))?;
         Ok(admitted)
     }
 
@@ -213,12 +217,12 @@ impl Webhook {
     }
 
     /// The error for a failed call or an invalid response.
-    pub fn failed(&self, why: &str) -> Refused {
-        Refused::Failed(format!("failed calling webhook {}: {why}", quote(&self.name)))
+    pub fn call_error(&self, why: &str) -> Rejection {
+        Rejection::Failed(format!("failed calling webhook {}: {why}", quote(&self.name)))
     }
 
     /// The Status of a refusal, which names the webhook and is always an error.
-    fn denied(&self, given: Option<&Value>) -> Value {
+    fn denial_status(&self, given: Option<&Value>) -> Value {
         let mut status = given.filter(|status| status.as_map().is_some()).cloned().unwrap_or_else(|| value!({}));
         let by = format!("admission webhook {} denied the request", quote(&self.name));
         let message = match (status.str_at(&["message"]), status.str_at(&["reason"])) {
@@ -250,7 +254,7 @@ fn patch_bytes(given: Option<&Value>) -> Result<Vec<u8>, String> {
 }
 
 /// The operations of a JSON patch; None if it has none.
-fn operations(patch: &[u8]) -> Result<Option<Value>, String> {
+fn parse_patch(patch: &[u8]) -> Result<Option<Value>, String> {
     let patch = json::from_slice(patch).map_err(|error| error.to_string())?;
     let is_list = patch.as_list().is_some_and(|all| all.iter().all(|one| one.as_map().is_some()));
     if !is_list && !patch.is_null() {
@@ -295,7 +299,7 @@ fn user_info(request: &Attributes<'_>) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Fixed, attributes, json as parsed};
+    use crate::testing::{FakeCluster, attributes, json as parsed};
 
     fn webhook(more: &str) -> Webhook {
         Webhook::new(&parsed(&format!(
@@ -304,7 +308,7 @@ mod tests {
         )))
     }
 
-    fn read(mutating: bool, response: &str) -> Result<Admitted, Refused> {
+    fn parse_response(mutating: bool, response: &str) -> Result<WebhookResponse, Rejection> {
         let review =
             format!(r#"{{"apiVersion":"admission.k8s.io/v1","kind":"AdmissionReview","response":{response}}}"#);
         webhook("").read("1", mutating, review.as_bytes())
@@ -314,8 +318,8 @@ mod tests {
     fn a_review_has_the_request_and_its_objects() {
         let pod = parsed(r#"{"kind":"Pod","apiVersion":"v1","metadata":{"name":"a"}}"#);
         let (request, webhook) = (attributes(&pod), webhook(""));
-        let found = webhook.wants(&request, &Fixed::default()).expect("clear").expect("it is asked");
-        let review = parsed(std::str::from_utf8(&webhook.review("1", &request, &found)).expect("text"));
+        let found = webhook.match_request(&request, &FakeCluster::default()).expect("clear").expect("it is asked");
+        let review = parsed(std::str::from_utf8(&webhook.build_review("1", &request, &found)).expect("text"));
         assert_eq!(review.str_at(&["apiVersion"]), "admission.k8s.io/v1");
         let asked = review.get("request").expect("a request");
         assert_eq!(asked.get("object"), Some(&pod));
@@ -328,11 +332,13 @@ mod tests {
 
     #[test]
     fn answers_allow_refuse_or_change() {
-        assert_eq!(read(false, r#"{"uid":"1","allowed":true}"#), Ok(Admitted::default()));
+        assert_eq!(parse_response(false, r#"{"uid":"1","allowed":true}"#), Ok(WebhookResponse::default()));
         let patch = STANDARD.encode(r#"[{"op":"remove","path":"/a"}]"#);
-        let changed = read(true, &format!(r#"{{"uid":"1","allowed":true,"patch":"{patch}","patchType":"JSONPatch"}}"#));
+        let changed =
+            parse_response(true, &format!(r#"{{"uid":"1","allowed":true,"patch":"{patch}","patchType":"JSONPatch"}}"#));
         assert!(changed.is_ok_and(|admitted| admitted.patch.is_some()));
-        let Err(Refused::Status(status, _)) = read(true, r#"{"uid":"1","allowed":false,"status":{"message":"no"}}"#)
+        let Err(Rejection::Status(status, _)) =
+            parse_response(true, r#"{"uid":"1","allowed":false,"status":{"message":"no"}}"#)
         else {
             panic!("it was refused")
         };
@@ -349,7 +355,7 @@ mod tests {
             (false, r#"{"uid":"1","patch":"W10="}"#, "validating webhook may not return response.patch"),
         ] {
             let text = format!("failed calling webhook \"a.b.c\": received invalid webhook response: {why}");
-            assert_eq!(read(mutating, response), Err(Refused::Failed(text)));
+            assert_eq!(parse_response(mutating, response), Err(Rejection::Failed(text)));
         }
     }
 
@@ -362,7 +368,7 @@ mod tests {
             r#"{"name":"a.b.c","rules":[{"operations":["*"],"apiGroups":["*"],"apiVersions":["*"],"resources":["*"]}]}"#,
         ));
         let why = "admission webhook \"a.b.c\" does not support dry run".to_owned();
-        assert_eq!(careless.wants(&request, &Fixed::default()), Err(Refused::BadRequest(why)));
-        assert!(webhook("").wants(&request, &Fixed::default()).is_ok_and(|found| found.is_some()));
+        assert_eq!(careless.match_request(&request, &FakeCluster::default()), Err(Rejection::BadRequest(why)));
+        assert!(webhook("").match_request(&request, &FakeCluster::default()).is_ok_and(|found| found.is_some()));
     }
 }

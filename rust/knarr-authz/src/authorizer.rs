@@ -14,7 +14,7 @@ use crate::compiled::Grants;
 use crate::coverage::{self, Coverage};
 use crate::index::{Index, Key, RbacKind, RoleRef};
 use crate::node::{self, Graph, Objects};
-use crate::rule::{Rule, quoted};
+use crate::rule::{Rule, quote_list};
 
 /// Members of this group may do everything; no rule can restrict them.
 pub const MASTERS: &str = "system:masters";
@@ -51,14 +51,14 @@ impl std::error::Error for EscalationError {}
 
 /// The permissions of the users that are named by one set of bindings, by scope.
 #[derive(Default)]
-struct Class {
+struct Permissions {
     cluster: Grants,
     namespaces: HashMap<String, Grants, FixedState>,
     /// The grants of each binding, compiled only when a decision must be explained.
     bindings: Vec<(Key, OnceLock<Box<Grants>>)>,
 }
 
-impl Class {
+impl Permissions {
     fn compile(index: &Index, bindings: &[Key]) -> Self {
         let mut scopes: HashMap<&str, Vec<Arc<[Rule]>>, FixedState> = HashMap::default();
         for binding in bindings {
@@ -94,14 +94,14 @@ impl Class {
 struct CachedUser {
     name: String,
     groups: Vec<String>,
-    class: Arc<Class>,
+    class: Arc<Permissions>,
 }
 
 #[derive(Default)]
 struct State {
     index: Index,
     users: HashMap<u64, CachedUser, FixedState>,
-    classes: HashMap<Vec<Key>, Arc<Class>, FixedState>,
+    classes: HashMap<Vec<Key>, Arc<Permissions>, FixedState>,
 }
 
 /// The index and the decisions. It is shared between threads. A decision takes two read locks, and allocates memory
@@ -136,7 +136,7 @@ impl Authorizer {
 
     /// Invalidates a node's references after one of its pods was bound, deleted, or changed its references.
     pub fn pods_changed(&self, node: &str) {
-        self.graph.forget(node);
+        self.graph.invalidate(node);
     }
 
     /// Decides whether `user` may make the request.
@@ -149,7 +149,7 @@ impl Authorizer {
             Some(Err(why)) => why,
             None => String::new(),
         };
-        if self.class_of(user).allow(attributes) { Decision::Allowed } else { Decision::Denied(reason) }
+        if self.permissions_of(user).allow(attributes) { Decision::Allowed } else { Decision::Denied(reason) }
     }
 
     /// Describes the binding that allows a request, for access reviews and audit events. Returns None if RBAC does not
@@ -165,7 +165,7 @@ impl Authorizer {
             Target::Resource { namespace, .. } => namespace,
             Target::Path(_) => "",
         };
-        let class = self.class_of(user);
+        let class = self.permissions_of(user);
         let state = self.state.read();
         let mut bindings = class.bindings.iter().filter(|(binding, _)| binding.0.is_empty() || binding.0 == here);
         let (allowing, _) = bindings.find(|(binding, grants)| {
@@ -201,7 +201,7 @@ impl Authorizer {
     /// role.
     pub fn check_role(&self, user: &User, namespace: &str, name: &str, rules: &[Rule]) -> Result<(), EscalationError> {
         let resource = if namespace.is_empty() { "clusterroles" } else { "roles" };
-        if self.may_on_role(user, "escalate", resource, namespace, name) {
+        if self.has_verb_on_role(user, "escalate", resource, namespace, name) {
             return Ok(());
         }
         self.check_rules(user, namespace, rules)
@@ -211,7 +211,7 @@ impl Authorizer {
     /// role that does not exist can be bound only with that verb.
     pub fn check_binding(&self, user: &User, namespace: &str, role: &RoleRef) -> Result<(), EscalationError> {
         let resource = if role.cluster { "clusterroles" } else { "roles" };
-        if self.may_on_role(user, "bind", resource, namespace, &role.name) {
+        if self.has_verb_on_role(user, "bind", resource, namespace, &role.name) {
             return Ok(());
         }
         let rules = self.state.read().index.rules_of_role(namespace, role);
@@ -221,7 +221,7 @@ impl Authorizer {
         }
     }
 
-    fn may_on_role(&self, user: &User, verb: &str, resource: &str, namespace: &str, name: &str) -> bool {
+    fn has_verb_on_role(&self, user: &User, verb: &str, resource: &str, namespace: &str, name: &str) -> bool {
         let group = "rbac.authorization.k8s.io";
         let target = Target::Resource { group, resource, subresource: "", namespace, name, node_name: None };
         self.authorize(user, &Attributes { verb, target }) == Decision::Allowed
@@ -242,13 +242,13 @@ impl Authorizer {
         Err(EscalationError::Forbidden(format!(
             "user {:?} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
             user.name,
-            quoted(&user.groups),
+            quote_list(&user.groups),
             lines.join("\n")
         )))
     }
 
     /// The user's permissions, from the cache or compiled now.
-    fn class_of(&self, user: &User) -> Arc<Class> {
+    fn permissions_of(&self, user: &User) -> Arc<Permissions> {
         let mut hasher = self.hash.build_hasher();
         user.name.hash(&mut hasher);
         user.groups.hash(&mut hasher);
@@ -266,7 +266,7 @@ impl Authorizer {
         let class = match state.classes.get(&bindings) {
             Some(class) => class.clone(),
             None => {
-                let class = Arc::new(Class::compile(&state.index, &bindings));
+                let class = Arc::new(Permissions::compile(&state.index, &bindings));
                 state.classes.insert(bindings, class.clone());
                 class
             }

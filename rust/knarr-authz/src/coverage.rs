@@ -28,11 +28,12 @@ pub(crate) struct Coverage {
 }
 
 pub(crate) fn compare(held: &[Rule], requested: &[Rule]) -> Coverage {
-    let held: Vec<Held<'_>> = held.iter().map(Held::new).collect();
-    let held: Vec<&Held<'_>> = held.iter().collect();
-    let mut walk = Walk::default();
-    let complete =
-        requested.iter().all(|rule| walk.resources(&held, rule).and_then(|()| walk.urls(&held, rule)).is_some());
+    let held: Vec<HeldRule<'_>> = held.iter().map(HeldRule::new).collect();
+    let held: Vec<&HeldRule<'_>> = held.iter().collect();
+    let mut walk = CoverageCheck::default();
+    let complete = requested
+        .iter()
+        .all(|rule| walk.check_resources(&held, rule).and_then(|()| walk.check_urls(&held, rule)).is_some());
     let resources = walk.missing_verbs.into_iter().map(|((group, resource, name), verbs)| Rule {
         names: name.into_iter().map(str::to_owned).collect(),
         ..Rule::resources(&verbs, group, &[resource])
@@ -43,7 +44,7 @@ pub(crate) fn compare(held: &[Rule], requested: &[Rule]) -> Coverage {
 type Set<'a> = HashSet<&'a str, FixedState>;
 
 /// A held rule, indexed.
-struct Held<'a> {
+struct HeldRule<'a> {
     verbs: Set<'a>,
     groups: Set<'a>,
     resources: Set<'a>,
@@ -53,7 +54,7 @@ struct Held<'a> {
     urls: &'a [String],
 }
 
-impl<'a> Held<'a> {
+impl<'a> HeldRule<'a> {
     fn new(rule: &'a Rule) -> Self {
         let set = |texts: &'a [String]| texts.iter().map(String::as_str).collect();
         Self {
@@ -78,7 +79,7 @@ fn has(set: &Set<'_>, text: &str) -> bool {
 
 /// Its methods return None when the walk has reached a limit.
 #[derive(Default)]
-struct Walk<'a> {
+struct CoverageCheck<'a> {
     /// By group, resource and name.
     missing_verbs: BTreeMap<(&'a str, &'a str, Option<&'a str>), Vec<&'a str>>,
     missing_urls: Vec<Rule>,
@@ -86,15 +87,15 @@ struct Walk<'a> {
     steps: usize,
 }
 
-impl<'a> Walk<'a> {
-    fn resources(&mut self, held: &[&Held<'_>], rule: &'a Rule) -> Option<()> {
+impl<'a> CoverageCheck<'a> {
+    fn check_resources(&mut self, held: &[&HeldRule<'_>], rule: &'a Rule) -> Option<()> {
         for group in &rule.groups {
-            let held = self.matching(held, group, |held| has(&held.groups, group))?;
+            let held = self.matching_rules(held, group, |held| has(&held.groups, group))?;
             for resource in &rule.resources {
-                let held = self.matching(&held, resource, |held| held.has_resource(resource))?;
+                let held = self.matching_rules(&held, resource, |held| held.has_resource(resource))?;
                 for verb in &rule.verbs {
-                    let held = self.matching(&held, verb, |held| has(&held.verbs, verb))?;
-                    self.names(&held, [group, resource, verb], &rule.names)?;
+                    let held = self.matching_rules(&held, verb, |held| has(&held.verbs, verb))?;
+                    self.check_names(&held, [group, resource, verb], &rule.names)?;
                 }
             }
         }
@@ -102,7 +103,7 @@ impl<'a> Walk<'a> {
     }
 
     /// `held`: the rules that have this group, resource and verb.
-    fn names(&mut self, held: &[&Held<'_>], permission: [&'a str; 3], names: &'a [String]) -> Option<()> {
+    fn check_names(&mut self, held: &[&HeldRule<'_>], permission: [&'a str; 3], names: &'a [String]) -> Option<()> {
         if held.iter().any(|held| held.names.is_empty()) {
             return Some(());
         }
@@ -110,19 +111,20 @@ impl<'a> Walk<'a> {
             return self.add_missing(permission, None);
         }
         for name in names {
-            if self.matching(held, name, |held| held.names.contains(name.as_str()))?.is_empty() {
+            if self.matching_rules(held, name, |held| held.names.contains(name.as_str()))?.is_empty() {
                 self.add_missing(permission, Some(name))?;
             }
         }
         Some(())
     }
 
-    fn urls(&mut self, held: &[&Held<'_>], rule: &Rule) -> Option<()> {
+    fn check_urls(&mut self, held: &[&HeldRule<'_>], rule: &Rule) -> Option<()> {
         for url in &rule.urls {
             self.count_steps(held.iter().map(|held| held.urls.len()).sum(), url)?;
-            let held = self.matching(held, url, |held| held.urls.iter().any(|pattern| url_matches(pattern, url)))?;
+            let held =
+                self.matching_rules(held, url, |held| held.urls.iter().any(|pattern| url_matches(pattern, url)))?;
             for verb in &rule.verbs {
-                if self.matching(&held, verb, |held| has(&held.verbs, verb))?.is_empty() {
+                if self.matching_rules(&held, verb, |held| has(&held.verbs, verb))?.is_empty() {
                     self.missing_urls.push(Rule {
                         verbs: vec![verb.clone()],
                         urls: vec![url.clone()],
@@ -135,12 +137,12 @@ impl<'a> Walk<'a> {
         Some(())
     }
 
-    fn matching<'h>(
+    fn matching_rules<'h>(
         &mut self,
-        held: &[&'h Held<'h>],
+        held: &[&'h HeldRule<'h>],
         text: &str,
-        matches: impl Fn(&Held<'_>) -> bool,
-    ) -> Option<Vec<&'h Held<'h>>> {
+        matches: impl Fn(&HeldRule<'_>) -> bool,
+    ) -> Option<Vec<&'h HeldRule<'h>>> {
         self.count_steps(held.len() + 1, text)?;
         Some(held.iter().copied().filter(|held| matches(held)).collect())
     }

@@ -70,7 +70,7 @@ pub(crate) struct Index {
 }
 
 /// The keys under which a binding's subjects are indexed.
-fn subjects(binding: &Value, namespace: &str) -> Vec<String> {
+fn subject_keys(binding: &Value, namespace: &str) -> Vec<String> {
     let listed = binding.get("subjects").and_then(Value::as_list).unwrap_or_default();
     let word = |subject: &Value| {
         let name = subject.str_at(&["name"]);
@@ -132,7 +132,7 @@ impl Index {
                     }
                 }
                 if let Some(binding) = object {
-                    let subjects = subjects(binding, namespace);
+                    let subjects = subject_keys(binding, namespace);
                     for subject in &subjects {
                         self.by_subject.entry(subject.clone()).or_default().insert(key.clone());
                     }

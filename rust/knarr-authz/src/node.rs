@@ -69,18 +69,18 @@ type References = Arc<[Reference]>;
 
 /// A cache of the objects that each node's pods refer to. It is filled on demand and invalidated when the pods change.
 #[derive(Default)]
-pub(crate) struct Graph(RwLock<Known>);
+pub(crate) struct Graph(RwLock<GraphState>);
 
 #[derive(Default)]
-struct Known {
-    nodes: HashMap<String, Pods, FixedState>,
+struct GraphState {
+    nodes: HashMap<String, CacheEntry, FixedState>,
     /// Equal sets are stored once.
     shared: HashSet<References, FixedState>,
     /// The number of times that a node's pods were read.
     readings: u64,
 }
 
-enum Pods {
+enum CacheEntry {
     /// A load with this sequence number is in progress. Its result is discarded if the pods change meanwhile.
     Reading(u64),
     /// The distinct reference sets of the node's pods.
@@ -88,9 +88,9 @@ enum Pods {
 }
 
 impl Graph {
-    pub(crate) fn forget(&self, node: &str) {
+    pub(crate) fn invalidate(&self, node: &str) {
         let mut known = self.0.write();
-        let Some(Pods::Read(sets)) = known.nodes.remove(node) else { return };
+        let Some(CacheEntry::Read(sets)) = known.nodes.remove(node) else { return };
         for set in sets {
             // If only `shared` and this function hold it, no other node uses this set.
             if Arc::strong_count(&set) == 2 {
@@ -99,16 +99,16 @@ impl Graph {
         }
     }
 
-    fn refers(&self, objects: &dyn Objects, node: &str, kind: ReferenceKind, namespace: &str, name: &str) -> bool {
+    fn refers_to(&self, objects: &dyn Objects, node: &str, kind: ReferenceKind, namespace: &str, name: &str) -> bool {
         let same = |known: &Reference| known.kind == kind && known.name == name && known.namespace == namespace;
-        if let Some(Pods::Read(sets)) = self.0.read().nodes.get(node) {
+        if let Some(CacheEntry::Read(sets)) = self.0.read().nodes.get(node) {
             return sets.iter().any(|set| set.iter().any(same));
         }
         let reading = {
             let mut known = self.0.write();
             known.readings += 1;
             let reading = known.readings;
-            known.nodes.insert(node.to_owned(), Pods::Reading(reading));
+            known.nodes.insert(node.to_owned(), CacheEntry::Reading(reading));
             reading
         };
         let mut sets: Vec<Vec<Reference>> = objects.pods_of_node(node).iter().map(references_of_pod).collect();
@@ -116,16 +116,16 @@ impl Graph {
         sets.dedup();
         let found = sets.iter().any(|set| set.iter().any(same));
         let mut known = self.0.write();
-        if matches!(known.nodes.get(node), Some(Pods::Reading(last)) if *last == reading) {
-            let sets = sets.into_iter().map(|set| known.share(set)).collect();
-            known.nodes.insert(node.to_owned(), Pods::Read(sets));
+        if matches!(known.nodes.get(node), Some(CacheEntry::Reading(last)) if *last == reading) {
+            let sets = sets.into_iter().map(|set| known.intern(set)).collect();
+            known.nodes.insert(node.to_owned(), CacheEntry::Read(sets));
         }
         found
     }
 }
 
-impl Known {
-    fn share(&mut self, references: Vec<Reference>) -> References {
+impl GraphState {
+    fn intern(&mut self, references: Vec<Reference>) -> References {
         if let Some(known) = self.shared.get(references.as_slice()) {
             return known.clone();
         }
@@ -162,7 +162,7 @@ pub(crate) fn authorize(
         if name.is_empty() {
             return Err("No Object name found".to_owned());
         }
-        if graph.refers(objects, node, kind, namespace, name) { Ok(()) } else { Err(unrelated()) }
+        if graph.refers_to(objects, node, kind, namespace, name) { Ok(()) } else { Err(unrelated()) }
     };
     let read = |kind: ReferenceKind| match verb {
         "get" | "list" | "watch" if !subresource.is_empty() => Err("cannot read subresource".to_owned()),
@@ -218,7 +218,7 @@ pub(crate) fn authorize(
             ("", "get") if !name.is_empty() => {
                 let claim = objects.claim_of_volume(name);
                 let used = |(namespace, claim): (String, String)| {
-                    graph.refers(objects, node, ReferenceKind::Claim, &namespace, &claim)
+                    graph.refers_to(objects, node, ReferenceKind::Claim, &namespace, &claim)
                 };
                 if claim.is_some_and(used) { Ok(()) } else { Err(unrelated()) }
             }

@@ -101,12 +101,15 @@ impl Rule {
             ("Verbs", &self.verbs),
         ];
         let shown = fields.into_iter().filter(|(_, texts)| !texts.is_empty());
-        format!("{{{}}}", shown.map(|(key, texts)| format!("{key}:{}", quoted(texts))).collect::<Vec<_>>().join(", "))
+        format!(
+            "{{{}}}",
+            shown.map(|(key, texts)| format!("{key}:{}", quote_list(texts))).collect::<Vec<_>>().join(", ")
+        )
     }
 }
 
 /// Go's `%q` of a list of strings: `["a" "b"]`.
-pub(crate) fn quoted(texts: &[String]) -> String {
+pub(crate) fn quote_list(texts: &[String]) -> String {
     format!("[{}]", texts.iter().map(|text| format!("{text:?}")).collect::<Vec<_>>().join(" "))
 }
 

@@ -24,7 +24,7 @@ pub mod rng;
 pub use clock::{Clock, Instant, WallTime};
 pub use disk::{Disk, DiskError, DiskErrorKind, File};
 pub use net::Net;
-pub use restart::restarting;
+pub use restart::restart_on_panic;
 pub use rng::{Rng, SeededRng};
 
 /// A boxed future that can be passed between crates.

@@ -20,7 +20,7 @@ const _: () = {
     // A few lost heartbeats start no election, and a request outlasts the longest election timeout and a retry.
     assert!(5 * HEARTBEAT_TICKS <= ELECTION_TICKS && STAGGER_TICKS < ELECTION_TICKS as u64);
     assert!(2 * ELECTION_TICKS as u64 <= SILENT_TICKS_MAX);
-    assert!(2 * ELECTION_TICKS as u64 + RETRY_TICKS < PATIENCE_TICKS_MAX);
+    assert!(2 * ELECTION_TICKS as u64 + RETRY_TICKS < REQUEST_TIMEOUT_TICKS);
 };
 
 /// Bytes of one encoded transaction. This is etcd's `--max-request-bytes`, so that knarr accepts and refuses the same
@@ -78,7 +78,7 @@ pub const AUDIT_SECONDS: u64 = 300;
 pub const LEASE_SECONDS_MAX: i64 = 9_000_000_000;
 /// Milliseconds between two syncs of the log if all waiting writes can be delayed. These are the Lease renewals of
 /// nodes.
-pub const UNHURRIED_SYNC_MS: u64 = 5;
+pub const DEFERRED_SYNC_MS: u64 = 5;
 /// Proposals of one member with an unknown outcome.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 1 << 16;
 
@@ -133,7 +133,7 @@ pub const STAGGER_TICKS: u64 = 3;
 pub const SILENT_TICKS_MAX: u64 = 60;
 /// Ticks that a write or a read waits for a leader before the caller learns that there is none, or that the outcome is
 /// unknown: five seconds, enough for several elections.
-pub const PATIENCE_TICKS_MAX: u64 = 100;
+pub const REQUEST_TIMEOUT_TICKS: u64 = 100;
 /// Ticks after which a follower sends its messages to the leader again, because some may have been lost.
 pub const RETRY_TICKS: u64 = 10;
 /// Entries that a learner may lag behind when it becomes a voter: what is written in a few tens of milliseconds.

@@ -14,9 +14,9 @@ pub trait Net: Send {
 
 /// The network of a group with one member, which discards all messages.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Nobody;
+pub struct NullNet;
 
-impl Net for Nobody {
+impl Net for NullNet {
     fn send(&mut self, _to: MemberId, _message: Vec<u8>) {}
     fn send_file(&mut self, _to: MemberId, _message: Vec<u8>, _file: Box<dyn File>) {}
 }

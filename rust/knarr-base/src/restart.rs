@@ -7,7 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 ///
 /// `work` must create its state itself each time, so that a panic leaves nothing half done. State that it shares with
 /// others must survive a panic, such as values behind locks that are held only for single assignments.
-pub fn restarting(mut work: impl FnMut(), mut on_panic: impl FnMut(&str)) {
+pub fn restart_on_panic(mut work: impl FnMut(), mut on_panic: impl FnMut(&str)) {
     while let Err(panic) = catch_unwind(AssertUnwindSafe(&mut work)) {
         on_panic(panic_message(&*panic));
     }
@@ -27,7 +27,7 @@ mod tests {
     fn work_begins_anew_after_each_panic_and_ends_when_it_returns() {
         let mut runs = 0;
         let mut told = Vec::new();
-        restarting(
+        restart_on_panic(
             || {
                 runs += 1;
                 match runs {

@@ -1,7 +1,7 @@
 //! How long expressions take: `cargo run --release -p knarr-cel --example speed`. Prints nanoseconds for compiling and for
 //! one evaluation, and the cost.
 
-use knarr_cel::schema::{Decl, Merge, Property};
+use knarr_cel::schema::{Decl, ListType, Property};
 use knarr_cel::{Expression, Val, Variable};
 use knarr_value::{Value, value};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ fn main() {
         property("maxReplicas", Decl::int()),
         property("name", text()),
         property("mode", text()),
-        property("ports", Decl::list(Arc::new(port), Some(20), Merge::Atomic)),
+        property("ports", Decl::list(Arc::new(port), Some(20), ListType::Atomic)),
     ]));
     let ports: Value = (0..10).map(|i| value!({"name": format!("port-{i}"), "port": 80 + i})).collect();
     let object = value!({"replicas": 3, "maxReplicas": 5, "name": "web", "mode": "on", "ports": ports});

@@ -4,27 +4,27 @@
 //! Source: apiserver `pkg/admission/plugin/cel/activation.go` and `composition.go`.
 
 use crate::admission::Environment;
-use crate::library::authz_values::{Access, Authority, Decision};
+use crate::library::authz_values::{Access, AuthzValue, Decision};
 use crate::runtime::host::Host;
-use crate::runtime::val::{Fault, Library, Result, Val};
+use crate::runtime::val::{EvalError, LibraryValue, Result, Val};
 use crate::{Error, Expression, Outcome, Type};
 use knarr_value::{Value, quote};
 use std::cell::{Cell, RefCell};
 
 /// The cost limit of one evaluation.
-const CALL_MAX: u64 = 1_000_000;
+const CALL_COST_MAX: u64 = 1_000_000;
 /// The maximum nesting of variable evaluations, which protects the stack. Variables that an expression names are
 /// computed before it, so only indirect access such as `dyn(variables).a` nests.
 const DEPTH_MAX: usize = 3;
 
 /// A compiled expression and its source. If compilation failed, evaluating it returns that error.
 #[derive(Debug)]
-pub struct Compiled {
+pub struct CompiledExpression {
     pub source: String,
     pub expression: std::result::Result<Expression, Error>,
 }
 
-impl Compiled {
+impl CompiledExpression {
     pub fn new(source: &str, environment: &Environment, wanted: &[Type]) -> Self {
         Self { source: source.to_owned(), expression: environment.compile(source, wanted) }
     }
@@ -32,12 +32,12 @@ impl Compiled {
 
 /// The variables that a policy declares, by their names. A variable may use those before it.
 #[derive(Debug, Default)]
-pub struct Variables(Vec<(String, Compiled)>);
+pub struct Variables(Vec<(String, CompiledExpression)>);
 
 impl Variables {
     /// Compiles the next variable, and declares it for the expressions after it.
-    pub fn add(&mut self, name: &str, source: &str, environment: &mut Environment) -> &Compiled {
-        let compiled = Compiled::new(source, environment, &[]);
+    pub fn add(&mut self, name: &str, source: &str, environment: &mut Environment) -> &CompiledExpression {
+        let compiled = CompiledExpression::new(source, environment, &[]);
         environment.add_variable(name, compiled.expression.as_ref().ok());
         self.0.push((name.to_owned(), compiled));
         &self.0[self.0.len() - 1].1
@@ -54,7 +54,7 @@ impl Variables {
 
 /// The values of the admission variables. Absent objects are null.
 #[derive(Clone, Debug)]
-pub struct Given<'a> {
+pub struct Inputs<'a> {
     pub object: &'a Value,
     pub old_object: &'a Value,
     pub request: &'a Value,
@@ -68,28 +68,28 @@ pub struct Given<'a> {
 enum Variable<'a> {
     Unread,
     /// The variable is being computed, so reading it now would be a cycle.
-    Open,
+    InProgress,
     Known(Result<Val<'a>>),
 }
 
 /// The cost budget is used up, so no further expression is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Exhausted;
+pub struct BudgetExhausted;
 
-impl std::fmt::Display for Exhausted {
+impl std::fmt::Display for BudgetExhausted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("validation failed due to running out of cost budget, no further validation rules will be run")
     }
 }
 
-impl std::error::Error for Exhausted {}
+impl std::error::Error for BudgetExhausted {}
 
 pub struct Activation<'a, 'q> {
     given: Vec<Val<'a>>,
     variables: &'a Variables,
     values: RefCell<Vec<Variable<'a>>>,
     /// What the variables have cost since the last evaluation.
-    composed: Cell<u64>,
+    variables_cost: Cell<u64>,
     depth: Cell<usize>,
     budget: u64,
     authorize: &'q dyn Fn(&Access, &str) -> Decision,
@@ -97,15 +97,15 @@ pub struct Activation<'a, 'q> {
 
 impl<'a, 'q> Activation<'a, 'q> {
     pub fn new(
-        given: &Given<'a>,
+        given: &Inputs<'a>,
         variables: &'a Variables,
         budget: u64,
         authorize: &'q dyn Fn(&Access, &str) -> Decision,
     ) -> Self {
-        let authority = |authority| Val::library(Library::Authority(authority));
+        let authority = |authority| Val::library(LibraryValue::Authority(authority));
         let (authorizer, resource) = match &given.resource {
-            Some(resource) => (Authority::Authorizer(Access::default()), Authority::Resource(resource.clone())),
-            None => (Authority::Missing("authorizer"), Authority::Missing("authorizer.requestResource")),
+            Some(resource) => (AuthzValue::Authorizer(Access::default()), AuthzValue::Resource(resource.clone())),
+            None => (AuthzValue::Missing("authorizer"), AuthzValue::Missing("authorizer.requestResource")),
         };
         // In the order of `admission::VARIABLES`.
         let objects = [given.object, given.old_object, given.request, given.namespace_object, given.params];
@@ -115,7 +115,7 @@ impl<'a, 'q> Activation<'a, 'q> {
             given: values,
             variables,
             values: RefCell::new(variables.0.iter().map(|_| Variable::Unread).collect()),
-            composed: Cell::new(0),
+            variables_cost: Cell::new(0),
             depth: Cell::new(0),
             budget,
             authorize,
@@ -130,23 +130,23 @@ impl<'a, 'q> Activation<'a, 'q> {
     /// Evaluates an expression and charges its cost to the budget.
     pub fn run(
         &mut self,
-        compiled: &'a Compiled,
-    ) -> std::result::Result<std::result::Result<Val<'a>, String>, Exhausted> {
+        compiled: &'a CompiledExpression,
+    ) -> std::result::Result<std::result::Result<Val<'a>, String>, BudgetExhausted> {
         let expression = match &compiled.expression {
             Ok(expression) => expression,
             Err(why) => return Ok(Err(format!("compilation error: {why}"))),
         };
         let (outcome, composed) = self.evaluate(expression);
         let left = self.budget.checked_sub(composed).and_then(|left| left.checked_sub(outcome.cost));
-        self.budget = left.ok_or(Exhausted)?;
+        self.budget = left.ok_or(BudgetExhausted)?;
         let source = &compiled.source;
         Ok(outcome.value.map_err(|fault| format!("expression '{source}' resulted in error: {fault}")))
     }
 
     /// Evaluates without charging the budget. Also returns the cost of variables that were computed for the first time.
     pub fn evaluate(&self, expression: &'a Expression) -> (Outcome<'a>, u64) {
-        let outcome = expression.evaluate_with(self.given.clone(), CALL_MAX, self);
-        (outcome, self.composed.take())
+        let outcome = expression.evaluate_with(self.given.clone(), CALL_COST_MAX, self);
+        (outcome, self.variables_cost.take())
     }
 
     fn is_unread(&self, at: usize) -> bool {
@@ -154,12 +154,12 @@ impl<'a, 'q> Activation<'a, 'q> {
     }
 
     /// Returns a variable and the variables that it depends on, in declaration order.
-    fn needed(&self, last: usize) -> Vec<usize> {
+    fn dependencies(&self, last: usize) -> Vec<usize> {
         let mut needed = vec![false; last + 1];
         needed[last] = true;
         for at in (0..=last).rev().filter(|at| self.is_unread(*at)) {
             let expression = self.variables.0[at].1.expression.as_ref().ok().filter(|_| needed[at]);
-            for name in expression.map_or(&[][..], |expression| &expression.composed) {
+            for name in expression.map_or(&[][..], |expression| &expression.selected_variables) {
                 if let Some(before) = self.variables.0[..at].iter().rposition(|(known, _)| known == name) {
                     needed[before] = true;
                 }
@@ -173,18 +173,18 @@ impl<'a, 'q> Activation<'a, 'q> {
         if !self.is_unread(at) {
             return;
         }
-        set(Variable::Open);
+        set(Variable::InProgress);
         let (name, compiled) = &self.variables.0[at];
         set(Variable::Known(self.compute(name, compiled)));
     }
 
-    fn compute(&self, name: &str, compiled: &'a Compiled) -> Result<Val<'a>> {
+    fn compute(&self, name: &str, compiled: &'a CompiledExpression) -> Result<Val<'a>> {
         let failed = |how: &str, why: String| {
-            Fault::Error(format!("composited variable {} fails to {how}: {why}", quote(name)).into())
+            EvalError::Error(format!("composited variable {} fails to {how}: {why}", quote(name)).into())
         };
         let expression = compiled.expression.as_ref().map_err(|why| failed("compile", why.to_string()))?;
-        let outcome = expression.evaluate_with(self.given.clone(), CALL_MAX, self);
-        self.composed.set(self.composed.get().saturating_add(outcome.cost));
+        let outcome = expression.evaluate_with(self.given.clone(), CALL_COST_MAX, self);
+        self.variables_cost.set(self.variables_cost.get().saturating_add(outcome.cost));
         outcome.value.map_err(|fault| failed("evaluate", fault.to_string()))
     }
 }
@@ -197,12 +197,12 @@ impl<'a> Host<'a> for Activation<'a, '_> {
                 return None;
             }
             self.depth.set(self.depth.get() + 1);
-            self.needed(at).into_iter().for_each(|at| self.read(at));
+            self.dependencies(at).into_iter().for_each(|at| self.read(at));
             self.depth.set(self.depth.get() - 1);
         }
         match self.values.borrow().get(at)? {
             Variable::Known(value) => Some(value.clone()),
-            Variable::Unread | Variable::Open => None,
+            Variable::Unread | Variable::InProgress => None,
         }
     }
 
@@ -218,8 +218,8 @@ mod tests {
 
     static NULL: Value = Value::Null;
 
-    fn given(object: &Value) -> Given<'_> {
-        Given { object, old_object: &NULL, request: &NULL, namespace_object: &NULL, params: &NULL, resource: None }
+    fn given(object: &Value) -> Inputs<'_> {
+        Inputs { object, old_object: &NULL, request: &NULL, namespace_object: &NULL, params: &NULL, resource: None }
     }
 
     #[test]
@@ -231,14 +231,14 @@ mod tests {
                 && attributes == ["apps", "deployments", "scale", "shop", "web"];
             Decision { allowed, ..Decision::default() }
         };
-        let inputs = Given { resource: Some(Access::default()), ..given(&NULL) };
+        let inputs = Inputs { resource: Some(Access::default()), ..given(&NULL) };
         let variables = Variables::default();
         let robot = "authorizer.serviceAccount('ci', 'robot')";
         let scale = "group('apps').resource('deployments').subresource('scale').namespace('shop').name('web')";
         for (user, verb, expected) in [(robot, "update", true), (robot, "get", false), ("authorizer", "update", false)]
         {
             let source = format!("{user}.{scale}.check('{verb}').allowed()");
-            let compiled = Compiled::new(&source, &Environment::new(false), &[Type::Bool]);
+            let compiled = CompiledExpression::new(&source, &Environment::new(false), &[Type::Bool]);
             let result = Activation::new(&inputs, &variables, u64::MAX, &authorize).run(&compiled);
             assert!(matches!(result, Ok(Ok(Val::Bool(allowed))) if allowed == expected), "{source}");
         }
@@ -269,7 +269,7 @@ mod tests {
         }
         let refuse = |_: &Access, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&NULL), &variables, u64::MAX, &refuse);
-        let compiled = Compiled::new("variables.v1999 == 1", &environment, &[]);
+        let compiled = CompiledExpression::new("variables.v1999 == 1", &environment, &[]);
         assert!(matches!(activation.run(&compiled), Ok(Ok(Val::Bool(true)))));
     }
 
@@ -280,7 +280,7 @@ mod tests {
         variables.add("a", "dyn(variables).a", &mut environment);
         let refuse = |_: &Access, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&NULL), &variables, 1000, &refuse);
-        let compiled = Compiled::new("variables.a", &environment, &[]);
+        let compiled = CompiledExpression::new("variables.a", &environment, &[]);
         let why = activation.run(&compiled).expect("it is cheap").expect_err("it has no value");
         assert!(why.ends_with("composited variable \"a\" fails to evaluate: no such key: a"), "{why}");
     }
@@ -291,8 +291,8 @@ mod tests {
         let (object, variables) = (value!({"a": 1}), Variables::default());
         let refuse = |_: &Access, _: &str| Decision::default();
         let mut activation = Activation::new(&given(&object), &variables, 5, &refuse);
-        let compiled = Compiled::new("object.a == 1", &environment, &[Type::Bool]);
+        let compiled = CompiledExpression::new("object.a == 1", &environment, &[Type::Bool]);
         assert!(activation.run(&compiled).is_ok());
-        assert_eq!(activation.run(&compiled).err(), Some(Exhausted));
+        assert_eq!(activation.run(&compiled).err(), Some(BudgetExhausted));
     }
 }

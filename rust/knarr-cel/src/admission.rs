@@ -20,7 +20,7 @@ pub const VARIABLES: [&str; 8] = [
     "variables",
 ];
 
-fn object(name: &'static str, fields: &[(&str, Type)]) -> Type {
+fn object_type(name: &'static str, fields: &[(&str, Type)]) -> Type {
     let fields = fields.iter().map(|(name, t)| (Str::from(*name), t.clone())).collect();
     Type::Struct(Arc::new(Struct { name, fields }))
 }
@@ -28,16 +28,16 @@ fn object(name: &'static str, fields: &[(&str, Type)]) -> Type {
 /// The type of `request`: an AdmissionRequest without the objects, which are separate variables.
 static REQUEST: LazyLock<Type> = LazyLock::new(|| {
     let text = Type::Str;
-    let kind = object(
+    let kind = object_type(
         "kubernetes.GroupVersionKind",
         &[("group", text.clone()), ("version", text.clone()), ("kind", text.clone())],
     );
-    let resource = object(
+    let resource = object_type(
         "kubernetes.GroupVersionResource",
         &[("group", text.clone()), ("version", text.clone()), ("resource", text.clone())],
     );
     let texts = Type::list(text.clone());
-    let user = object(
+    let user = object_type(
         "kubernetes.UserInfo",
         &[
             ("username", text.clone()),
@@ -46,7 +46,7 @@ static REQUEST: LazyLock<Type> = LazyLock::new(|| {
             ("extra", Type::map(text.clone(), texts)),
         ],
     );
-    object(
+    object_type(
         "kubernetes.AdmissionRequest",
         &[
             ("kind", kind.clone()),
@@ -68,7 +68,7 @@ static REQUEST: LazyLock<Type> = LazyLock::new(|| {
 static NAMESPACE: LazyLock<Type> = LazyLock::new(|| {
     let text = Type::Str;
     let (texts, labels) = (Type::list(text.clone()), Type::map(text.clone(), text.clone()));
-    let metadata = object(
+    let metadata = object_type(
         "kubernetes.NamespaceMetadata",
         &[
             ("name", text.clone()),
@@ -85,7 +85,7 @@ static NAMESPACE: LazyLock<Type> = LazyLock::new(|| {
             ("finalizers", texts.clone()),
         ],
     );
-    let condition = object(
+    let condition = object_type(
         "kubernetes.NamespaceCondition",
         &[
             ("status", text.clone()),
@@ -95,9 +95,9 @@ static NAMESPACE: LazyLock<Type> = LazyLock::new(|| {
             ("reason", text.clone()),
         ],
     );
-    let status = object("kubernetes.NamespaceStatus", &[("conditions", Type::list(condition)), ("phase", text)]);
-    let spec = object("kubernetes.NamespaceSpec", &[("finalizers", texts)]);
-    object("kubernetes.Namespace", &[("metadata", metadata), ("spec", spec), ("status", status)])
+    let status = object_type("kubernetes.NamespaceStatus", &[("conditions", Type::list(condition)), ("phase", text)]);
+    let spec = object_type("kubernetes.NamespaceSpec", &[("finalizers", texts)]);
+    object_type("kubernetes.Namespace", &[("metadata", metadata), ("spec", spec), ("status", status)])
 });
 
 /// The variables that are declared for an expression, with their types.
@@ -105,20 +105,20 @@ static NAMESPACE: LazyLock<Type> = LazyLock::new(|| {
 pub struct Environment {
     declared: Vec<(Str, Type)>,
     /// The type of `variables`; None if there is no such variable.
-    composed: Option<Arc<Struct>>,
+    variables_type: Option<Arc<Struct>>,
 }
 
 impl Environment {
     /// Creates an environment for objects of any kind. `params` says whether the policy has parameters.
     pub fn new(params: bool) -> Self {
-        let mut new = Self::typed(Type::Dyn, params.then_some(Type::Dyn));
+        let mut new = Self::with_types(Type::Dyn, params.then_some(Type::Dyn));
         new.declared.push((VARIABLES[6].into(), Type::Library("kubernetes.authorization.ResourceCheck")));
         new
     }
 
     /// Creates an environment for type checking against known schemas. As in Kubernetes, it does not declare
     /// `authorizer.requestResource`.
-    pub fn typed(object: Type, params: Option<Type>) -> Self {
+    pub fn with_types(object: Type, params: Option<Type>) -> Self {
         let types = [
             Some(object.clone()),
             Some(object),
@@ -128,7 +128,7 @@ impl Environment {
             Some(Type::Library("kubernetes.authorization.Authorizer")),
         ];
         let declared = VARIABLES.iter().zip(types).filter_map(|(name, t)| Some((Str::from(*name), t?))).collect();
-        Self { declared, composed: None }
+        Self { declared, variables_type: None }
     }
 
     pub fn without_authorizer(&self) -> Self {
@@ -139,14 +139,14 @@ impl Environment {
 
     /// Declares `variables`, which has no fields yet.
     pub fn with_variables(mut self) -> Self {
-        self.composed = Some(Arc::new(Struct { name: "kubernetes.variables", fields: Vec::new() }));
+        self.variables_type = Some(Arc::new(Struct { name: "kubernetes.variables", fields: Vec::new() }));
         self
     }
 
     /// Declares `variables.NAME` if `variables` is declared. `expression` is None if it did not compile.
     pub fn add_variable(&mut self, name: &str, expression: Option<&Expression>) {
-        let t = expression.map_or(Type::Dyn, |expression| simple(expression.result()));
-        let Some(composed) = &mut self.composed else { return };
+        let t = expression.map_or(Type::Dyn, |expression| simplify_type(expression.result()));
+        let Some(composed) = &mut self.variables_type else { return };
         let fields = &mut Arc::make_mut(composed).fields;
         match fields.iter_mut().find(|(known, _)| known == name) {
             Some((_, known)) => *known = t,
@@ -157,11 +157,11 @@ impl Environment {
     /// Compiles an expression whose result must have one of the `wanted` types. An empty list allows any type.
     pub fn compile(&self, source: &str, wanted: &[Type]) -> Result<Expression, Error> {
         let mut declared = self.declared.clone();
-        declared.extend(self.composed.clone().map(|composed| (VARIABLES[7].into(), Type::Struct(composed))));
+        declared.extend(self.variables_type.clone().map(|composed| (VARIABLES[7].into(), Type::Struct(composed))));
         let places = VARIABLES.iter().map(|name| Str::from(*name)).collect();
         let expression = Expression::build(source, &declared, places, &Decl::unknown())?;
         let result = expression.result();
-        if wanted.is_empty() || wanted.iter().any(|t| t.is(result, false)) {
+        if wanted.is_empty() || wanted.iter().any(|t| t.equals(result, false)) {
             return Ok(expression);
         }
         let names: Vec<String> = wanted.iter().map(Type::full_name).collect();
@@ -174,10 +174,10 @@ impl Environment {
 }
 
 /// Simplifies an expression's type to the type that its variable is declared with.
-fn simple(t: &Type) -> Type {
+fn simplify_type(t: &Type) -> Type {
     match t {
-        Type::List(element) => Type::list(simple(element)),
-        Type::Map(pair) => Type::map(simple(&pair.0), simple(&pair.1)),
+        Type::List(element) => Type::list(simplify_type(element)),
+        Type::Map(pair) => Type::map(simplify_type(&pair.0), simplify_type(&pair.1)),
         Type::Bool | Type::Int | Type::Uint | Type::Double | Type::Str | Type::Bytes => t.clone(),
         Type::Null | Type::Duration | Type::Timestamp => t.clone(),
         _ => Type::Dyn,

@@ -15,7 +15,7 @@ thread_local! {
 struct Interrupted;
 
 /// Runs `work`. Returns None if it was interrupted because `cancelled` became true.
-pub fn unless<T>(cancelled: Arc<AtomicBool>, work: impl FnOnce() -> T) -> Option<T> {
+pub fn run_cancellable<T>(cancelled: Arc<AtomicBool>, work: impl FnOnce() -> T) -> Option<T> {
     let outer = CANCELLED.replace(Some(cancelled));
     let result = catch_unwind(AssertUnwindSafe(work));
     CANCELLED.set(outer);

@@ -29,7 +29,7 @@ use compiler::{check, estimate, lint, plan};
 pub use library::authz_values::{Access, Decision};
 pub use library::url;
 use runtime::host::Host;
-pub use runtime::val::{Fault, Result, Val};
+pub use runtime::val::{EvalError, Result, Val};
 use runtime::{eval, host};
 use schema::Decl;
 use syntax::{issues, parser};
@@ -50,7 +50,7 @@ pub struct Expression {
     result: Type,
     used: Vec<bool>,
     /// The fields of `variables` that it selects.
-    composed: Vec<Str>,
+    selected_variables: Vec<Str>,
     cost_max: u64,
 }
 
@@ -120,7 +120,7 @@ impl Expression {
         let estimate = estimate::estimate(&ast, root, &checked, decl);
         Ok(Self {
             used: places.iter().map(|name| ast.mentions(name)).collect(),
-            composed: ast.fields_of("variables"),
+            selected_variables: ast.fields_of("variables"),
             root: plan::plan(&ast, root, &checked, places).map_err(Error::Constant)?,
             result: checked.type_of(root).clone(),
             cost_max: estimate.max,
@@ -144,13 +144,13 @@ impl Expression {
 
     /// Evaluates the expression until its cost exceeds `limit`. `variables` are in declaration order.
     pub fn evaluate<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64) -> Outcome<'a> {
-        self.evaluate_with(variables, limit, &host::Alone)
+        self.evaluate_with(variables, limit, &host::NoHost)
     }
 
     /// Like [`Self::evaluate`], with a host for `variables` and `authorizer`.
     fn evaluate_with<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64, host: &dyn Host<'a>) -> Outcome<'a> {
         interrupt::check();
-        let mut run = eval::Run::new(variables, limit, host);
+        let mut run = eval::Evaluator::new(variables, limit, host);
         let value = run.eval(&self.root);
         Outcome { value, cost: run.cost }
     }

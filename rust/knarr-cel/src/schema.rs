@@ -35,7 +35,7 @@ pub enum Kind {
     Duration,
     Date,
     DateTime,
-    List(Arc<Decl>, Merge),
+    List(Arc<Decl>, ListType),
     Map(Arc<Decl>),
     /// Sorted by [`Field::name`].
     Object(Vec<Field>),
@@ -43,7 +43,7 @@ pub enum Kind {
 
 /// How lists are compared and added: `x-kubernetes-list-type`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Merge {
+pub enum ListType {
     Atomic,
     Set,
     /// Items are identified by these key fields.
@@ -106,7 +106,7 @@ impl Decl {
         }
     }
 
-    pub fn list(items: Arc<Decl>, items_max: Option<u64>, merge: Merge) -> Self {
+    pub fn list(items: Arc<Decl>, items_max: Option<u64>, merge: ListType) -> Self {
         let size = items_max.unwrap_or((REQUEST_BYTES_MAX - 2) / (items.bytes_min + 1));
         Self::new(Kind::List(items, merge), size, 2)
     }
@@ -167,7 +167,7 @@ mod tests {
     #[test]
     fn fields_are_found_by_their_escaped_name() {
         let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always: true };
-        let list = Decl::list(Arc::new(Decl::unknown()), None, Merge::Atomic);
+        let list = Decl::list(Arc::new(Decl::unknown()), None, ListType::Atomic);
         let decl = Decl::object([
             property("replicas", Decl::int()),
             property("a-b", Decl::bool()),

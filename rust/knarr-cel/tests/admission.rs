@@ -3,7 +3,7 @@
 //! Method: as in `recorded.rs`, with the variables of `testdata/admission.json`. The authorizer allows `get`, and its reason
 //! is the question.
 
-use knarr_cel::activation::{Activation, Given, Variables};
+use knarr_cel::activation::{Activation, Inputs, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::{Access, Decision};
 use knarr_value::{Value, value};
@@ -36,7 +36,7 @@ fn answers_are_those_of_kubernetes() {
         name: "web".to_owned(),
         ..Access::default()
     };
-    let given = Given {
+    let given = Inputs {
         object: of("object"),
         old_object: of("oldObject"),
         request: of("request"),

@@ -1,7 +1,7 @@
 //! Goal: a short expression cannot exhaust the stack or the memory. Method: expressions that multiply their tree, their types
 //! or their values are compiled and evaluated on a test's thread, whose stack is that of the server's threads.
 
-use knarr_cel::{Expression, Fault};
+use knarr_cel::{EvalError, Expression};
 
 /// The value, or the error of compiling or evaluating.
 fn evaluate(source: &str) -> Result<String, String> {
@@ -43,7 +43,7 @@ fn values_cannot_grow_without_limit() {
         format!("{text}.split('').join({text})"),
         format!("'%s'.format([{text}.substring(19000).split('').map(x, {text})])"),
     ] {
-        assert_eq!(evaluate(&source), Err(Fault::Limit.to_string()), "{}", &source[..40]);
+        assert_eq!(evaluate(&source), Err(EvalError::Limit.to_string()), "{}", &source[..40]);
     }
     assert_eq!(evaluate(&format!("{text}.replace('a', '0123456789').size()")), Ok("200000".into()));
 }

@@ -2,10 +2,10 @@
 //!
 //! Method: random texts, and random expressions put together from parts that mostly fit.
 
-use knarr_cel::activation::{Activation, Compiled, Given, Variables};
+use knarr_cel::activation::{Activation, CompiledExpression, Inputs, Variables};
 use knarr_cel::admission::Environment;
-use knarr_cel::schema::{Decl, Merge, Property};
-use knarr_cel::{Access, Decision, Expression, Fault, Val, Variable};
+use knarr_cel::schema::{Decl, ListType, Property};
+use knarr_cel::{Access, Decision, EvalError, Expression, Val, Variable};
 use knarr_value::{Value, value};
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ static NULL: Value = Value::Null;
 
 fn root() -> Arc<Decl> {
     let property = |name, decl: Decl| Property { name, decl: Arc::new(decl), always: true };
-    let names = Decl::list(Arc::new(Decl::string("", None, None)), None, Merge::Set);
-    let numbers = Decl::list(Arc::new(Decl::int()), None, Merge::Atomic);
+    let names = Decl::list(Arc::new(Decl::string("", None, None)), None, ListType::Set);
+    let numbers = Decl::list(Arc::new(Decl::int()), None, ListType::Atomic);
     Arc::new(Decl::object([
         property("n", Decl::int()),
         property("s", Decl::string("", None, None)),
@@ -115,7 +115,7 @@ proptest! {
         };
         let (value, cost) = run();
         prop_assert_eq!(&run(), &(value.clone(), cost));
-        prop_assert_eq!(cost > limit, value == Err(Fault::Limit), "{} cost {}", source, cost);
+        prop_assert_eq!(cost > limit, value == Err(EvalError::Limit), "{} cost {}", source, cost);
     }
 
     /// A policy's expressions see data of any type, and itself among its variables.
@@ -125,9 +125,9 @@ proptest! {
         let mut environment = Environment::new(false).with_variables();
         let mut variables = Variables::default();
         variables.add("a", &source.replace("variables.a", "dyn(variables).a"), &mut environment);
-        let compiled = Compiled::new(&source, &environment, &[]);
+        let compiled = CompiledExpression::new(&source, &environment, &[]);
         let (object, refuse) = (object(), |_: &Access, _: &str| Decision::default());
-        let given = Given {
+        let given = Inputs {
             object: &object,
             old_object: &NULL,
             request: &object,

@@ -3,7 +3,7 @@
 //! Method: `testdata/record` asked Kubernetes' own code about every expression in `testdata/expressions.txt`. Each answer is
 //! compared. `cargo test -p knarr-cel --test main recorded -- --nocapture` prints all differences.
 
-use knarr_cel::schema::{Decl, Merge, Property};
+use knarr_cel::schema::{Decl, ListType, Property};
 use knarr_cel::{Expression, Val, Variable};
 use knarr_value::{Value, value};
 use std::sync::Arc;
@@ -28,9 +28,9 @@ fn decl(schema: &Value, root: bool) -> Decl {
         "array" => {
             let keys = list(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str).map(Into::into);
             let merge = match schema.str_at(&["x-kubernetes-list-type"]) {
-                "set" => Merge::Set,
-                "map" => Merge::Keys(keys.collect()),
-                _ => Merge::Atomic,
+                "set" => ListType::Set,
+                "map" => ListType::Keys(keys.collect()),
+                _ => ListType::Atomic,
             };
             Decl::list(
                 Arc::new(decl(&schema.get("items").cloned().unwrap_or_default(), false)),

@@ -21,9 +21,9 @@ use tokio::sync::{Semaphore, watch};
 use crate::config::{Config, Server};
 use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
-use crate::error::words;
-use crate::pool::{Lease, Place, Pool};
-use crate::tls::{Shown, configs};
+use crate::error::describe_with_causes;
+use crate::pool::{Lease, Pool, StreamSlot};
+use crate::tls::{ClientCertificate, configs};
 use crate::{Error, Socket, metrics};
 
 /// How often a request to a busy server is retried, and the longest wait before each attempt.
@@ -70,8 +70,8 @@ struct Inner {
 }
 
 /// A response that is being read, and its place on the connection, which is released at the end.
-enum Held {
-    Many(#[allow(dead_code, reason = "held for its drop")] Place),
+enum ConnectionGuard {
+    Many(#[allow(dead_code, reason = "held for its drop")] StreamSlot),
     One(http1::SendRequest<Body>, usize),
 }
 
@@ -82,7 +82,7 @@ impl Client {
         if servers.is_empty() {
             return Err(Error::Config("no server is named".to_owned()));
         }
-        let shown = Arc::new(Shown::default());
+        let shown = Arc::new(ClientCertificate::default());
         if !config.certificate.is_empty() {
             shown.set(&config.certificate, &config.key)?;
         }
@@ -107,7 +107,7 @@ impl Client {
     /// numbers use all servers evenly, also after one has failed.
     #[must_use]
     pub fn spread(&self, number: usize) -> Self {
-        self.with_servers(in_order_of(number, self.inner.pool.servers.clone()))
+        self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
     }
 
     /// Whether it uses another server than its first.
@@ -164,11 +164,11 @@ impl Client {
                     call.timeout.as_secs()
                 ))
             };
-            tokio::time::timeout(call.timeout, self.persist(call)).await.map_err(|_| late())?
+            tokio::time::timeout(call.timeout, self.request_with_retries(call)).await.map_err(|_| late())?
         })
     }
 
-    async fn persist(&self, call: &Call) -> Result<Answer, Error> {
+    async fn request_with_retries(&self, call: &Call) -> Result<Answer, Error> {
         let mut busy = 0;
         let mut broken = 0;
         loop {
@@ -182,7 +182,7 @@ impl Client {
                     broken += 1;
                     continue;
                 }
-                Err(error) => return Err(unknown(call, &error)),
+                Err(error) => return Err(broken_connection(call, &error)),
             };
             self.give_back(held);
             if let (429 | 503, Some(seconds)) = (code, retry_after)
@@ -217,7 +217,8 @@ impl Client {
                 return Ok(Ok(Stream { body: response.into_body(), held, what: call.path.clone() }));
             }
             let (code, retry_after) = (response.status().as_u16(), retry_after(&response));
-            let body = response.into_body().collect().await.map_err(|error| unknown(call, &error))?.to_bytes();
+            let body =
+                response.into_body().collect().await.map_err(|error| broken_connection(call, &error))?.to_bytes();
             self.give_back(held);
             Ok(Err(Answer { code, retry_after, body }))
         })
@@ -250,7 +251,7 @@ impl Client {
     }
 
     /// The head of the response from the first server that accepts the request.
-    async fn send(&self, call: &Call) -> Result<(Response<Incoming>, Held, usize), Error> {
+    async fn send(&self, call: &Call) -> Result<(Response<Incoming>, ConnectionGuard, usize), Error> {
         let inner = &*self.inner;
         let mut tries = 0;
         let mut renewed = false;
@@ -267,16 +268,16 @@ impl Client {
             let (sent, held, server) = match lease {
                 Lease::Many { mut sender, place, server } => {
                     let request = self.build(call, &inner.pool.servers[server], header, true)?;
-                    (sender.send_request(request).await, Held::Many(place), server)
+                    (sender.send_request(request).await, ConnectionGuard::Many(place), server)
                 }
                 Lease::One { mut sender, server } => {
                     let request = self.build(call, &inner.pool.servers[server], header, false)?;
-                    (sender.send_request(request).await, Held::One(sender, server), server)
+                    (sender.send_request(request).await, ConnectionGuard::One(sender, server), server)
                 }
             };
             record(server, sent.as_ref().ok().map(Response::status));
             match sent {
-                Ok(response) if response.status().as_u16() == 401 && !renewed && inner.credentials.refused() => {
+                Ok(response) if response.status().as_u16() == 401 && !renewed && inner.credentials.invalidate() => {
                     renewed = true;
                 }
                 Ok(response) => return Ok((response, held, server)),
@@ -284,7 +285,7 @@ impl Client {
                     // Canceled: the connection was closed before the request was sent.
                     let again = error.is_canceled() || call.method == Method::GET;
                     if !again || tries >= BROKEN_RETRIES {
-                        return Err(unknown(call, &error));
+                        return Err(broken_connection(call, &error));
                     }
                     tries += 1;
                 }
@@ -326,15 +327,15 @@ impl Client {
         }
     }
 
-    fn give_back(&self, held: Held) {
-        if let Held::One(sender, server) = held {
-            tokio::spawn(self.inner.pool.clone().give_back(sender, server));
+    fn give_back(&self, held: ConnectionGuard) {
+        if let ConnectionGuard::One(sender, server) = held {
+            tokio::spawn(self.inner.pool.clone().release(sender, server));
         }
     }
 }
 
 /// The order in which the client with this number tries the servers. There is at least one.
-fn in_order_of<T>(number: usize, mut servers: Vec<T>) -> Vec<T> {
+fn order_servers<T>(number: usize, mut servers: Vec<T>) -> Vec<T> {
     let count = servers.len();
     servers.rotate_left(number % count);
     servers[1..].rotate_left(number / count % (count - 1).max(1));
@@ -356,16 +357,21 @@ fn warning(header: &HeaderValue) -> Option<String> {
     Some(text)
 }
 
-fn unknown(call: &Call, error: &hyper::Error) -> Error {
+fn broken_connection(call: &Call, error: &hyper::Error) -> Error {
     let effect = if call.method == Method::GET { "" } else { "; whether it took effect is unknown" };
-    Error::Broken(format!("{} {}: the connection was lost ({}){effect}", call.method, call.path, words(error)))
+    Error::Broken(format!(
+        "{} {}: the connection was lost ({}){effect}",
+        call.method,
+        call.path,
+        describe_with_causes(error)
+    ))
 }
 
 /// A response that is read in pieces.
 pub struct Stream {
     body: Incoming,
     #[allow(dead_code, reason = "the connection lives as long as the answer is read")]
-    held: Held,
+    held: ConnectionGuard,
     what: String,
 }
 
@@ -382,7 +388,7 @@ impl Stream {
                     return Err(Error::Broken(format!(
                         "GET {}: the connection was lost ({})",
                         self.what,
-                        words(&error)
+                        describe_with_causes(&error)
                     )));
                 }
                 Some(Ok(frame)) => {
@@ -404,9 +410,9 @@ mod tests {
     #[test]
     fn the_clients_of_a_failed_server_spread_over_the_others() {
         let orders: Vec<String> =
-            (0..6).map(|number| in_order_of(number, vec!['a', 'b', 'c']).iter().collect()).collect();
+            (0..6).map(|number| order_servers(number, vec!['a', 'b', 'c']).iter().collect()).collect();
         assert_eq!(orders, ["abc", "bca", "cab", "acb", "bac", "cba"]);
-        assert_eq!(in_order_of(7, vec!['a']), ['a']);
+        assert_eq!(order_servers(7, vec!['a']), ['a']);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use rustls::client::ResolvesClientCert;
 
 use crate::Error;
 use crate::config::{Exec, Login};
-use crate::tls::Shown;
+use crate::tls::ClientCertificate;
 
 /// How long the content of a file is cached (client-go: a minute).
 const FILE_AGE_MAX: Duration = Duration::from_secs(60);
@@ -31,14 +31,14 @@ struct Current {
 /// See the module.
 pub struct Credentials {
     login: Mutex<Login>,
-    shown: Arc<Shown>,
+    shown: Arc<ClientCertificate>,
     current: Mutex<Current>,
     /// Held while a plugin runs, so that concurrent requests start it only once.
     renewing: tokio::sync::Mutex<()>,
 }
 
 impl Credentials {
-    pub fn new(login: Login, shown: Arc<Shown>) -> Result<Self, Error> {
+    pub fn new(login: Login, shown: Arc<ClientCertificate>) -> Result<Self, Error> {
         let header = match &login {
             Login::Token(token) => Some(bearer(token)?),
             Login::Basic(pair) => Some(secret(format!("Basic {}", STANDARD.encode(pair)))?),
@@ -106,7 +106,7 @@ impl Credentials {
     }
 
     /// The server refused the credentials: load them again if possible. Returns whether a retry makes sense.
-    pub fn refused(&self) -> bool {
+    pub fn invalidate(&self) -> bool {
         let mut current = self.current.lock();
         if current.due.is_none() && !matches!(*self.login.lock(), Login::Exec(_)) {
             return false;
@@ -134,7 +134,7 @@ fn bearer(token: &str) -> Result<HeaderValue, Error> {
 }
 
 /// Runs a plugin and reads its ExecCredential.
-fn ask(exec: &Exec, shown: &Shown) -> Result<(Current, bool), Error> {
+fn ask(exec: &Exec, shown: &ClientCertificate) -> Result<(Current, bool), Error> {
     let fail = |why: String| {
         let hint = if exec.install_hint.is_empty() { String::new() } else { format!(": {}", exec.install_hint.trim()) };
         Error::Credentials(format!("the credential plugin {:?} {why}{hint}", exec.command))

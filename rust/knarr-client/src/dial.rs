@@ -19,7 +19,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::Error;
 use crate::config::Server;
-use crate::error::words;
+use crate::error::describe_with_causes;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -124,7 +124,7 @@ impl Dialer {
     /// A connection for requests, with HTTP/2 if the server supports it.
     pub async fn sender(&self, server: &Server) -> Result<Sender, Error> {
         let (wire, multiplexed) = self.wire(server, &self.multiplexed).await?;
-        let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", words(&error)));
+        let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         if multiplexed {
             let (sender, connection) = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
@@ -146,7 +146,7 @@ impl Dialer {
     /// A connection for a single request that will be upgraded.
     pub async fn upgradable(&self, server: &Server) -> Result<http1::SendRequest<Body>, Error> {
         let (wire, _) = self.wire(server, &self.plain).await?;
-        let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", words(&error)));
+        let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         let (sender, connection) = http1::handshake(TokioIo::new(wire)).await.map_err(failed)?;
         tokio::spawn(connection.with_upgrades());
         Ok(sender)

@@ -33,7 +33,7 @@ impl std::fmt::Display for Error {
 impl std::error::Error for Error {}
 
 /// An error's message with those of its causes, because hyper's own message says little.
-pub fn words(error: &(dyn std::error::Error + 'static)) -> String {
+pub fn describe_with_causes(error: &(dyn std::error::Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut next = error.source();
     while let Some(cause) = next {

@@ -27,15 +27,15 @@ use knarr_view::{Feed, Page};
 use crate::{Answer, Call, Client, Error};
 
 const BACKOFF_FIRST: Duration = Duration::from_millis(800);
-const BACKOFF_LIVED: Duration = Duration::from_millis(200);
+const BACKOFF_RECONNECT: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The requested duration of a watch. The actual one is random, up to twice as long, so that watches do not all end at
 /// once.
 const WATCH_SECONDS: u64 = 300;
 /// After this many watches in a row that the server ended immediately, the delay increases.
-const SHORT_MAX: u32 = 100;
+const SHORT_WATCHES_MAX: u32 = 100;
 /// A watch that lasted this long counts as working.
-const LIVED: Duration = Duration::from_secs(5);
+const WORKING_WATCH_MIN: Duration = Duration::from_secs(5);
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to watch. select: an encoded query (`labelSelector=..&fieldSelector=..`), possibly empty.
@@ -69,7 +69,7 @@ impl Receiver for Feed {
     }
 
     fn page(&self, body: &[u8]) -> Result<Page, knarr_view::Error> {
-        Feed::page(self, body)
+        Feed::apply_page(self, body)
     }
 
     fn finish(&self, revision: &str) {
@@ -81,7 +81,7 @@ impl Receiver for Feed {
     }
 
     fn chunk(&self, body: &[u8]) -> Result<u64, knarr_view::Error> {
-        Feed::chunk(self, body)
+        Feed::apply_chunk(self, body)
     }
 }
 
@@ -96,7 +96,7 @@ pub trait Observer: Send + Sync {
 }
 
 /// Why one round ended.
-enum Ended {
+enum Interruption {
     Expired,
     /// No server accepted a connection.
     Unreachable(String),
@@ -106,7 +106,7 @@ enum Ended {
     },
 }
 
-impl From<Error> for Ended {
+impl From<Error> for Interruption {
     fn from(error: Error) -> Self {
         match error {
             Error::Unreachable(_) => Self::Unreachable(error.to_string()),
@@ -116,34 +116,34 @@ impl From<Error> for Ended {
 }
 
 /// Whether the server does not have our revision yet: it may have been restored from a backup.
-fn is_from_the_future(status: &serde_json::Value) -> bool {
+fn is_revision_too_large(status: &serde_json::Value) -> bool {
     status["details"]["causes"][0]["reason"] == "ResourceVersionTooLarge"
 }
 
-fn refused(answer: &Answer) -> Ended {
+fn classify_response(answer: &Answer) -> Interruption {
     if answer.code == 410 {
-        return Ended::Expired;
+        return Interruption::Expired;
     }
     let status: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    if is_from_the_future(&status) {
-        return Ended::Expired;
+    if is_revision_too_large(&status) {
+        return Interruption::Expired;
     }
     let why = status["message"].as_str().map_or_else(|| format!("the server answered {}", answer.code), str::to_owned);
-    Ended::Failed { why, retry_after: answer.retry_after.filter(|_| answer.code == 429) }
+    Interruption::Failed { why, retry_after: answer.retry_after.filter(|_| answer.code == 429) }
 }
 
-fn misread(error: knarr_view::Error) -> Ended {
+fn classify_view_error(error: knarr_view::Error) -> Interruption {
     if let knarr_view::Error::Status(status) = &error {
         let status: serde_json::Value = serde_json::from_str(status).unwrap_or_default();
         if status["code"] == 410
             || status["reason"] == "Expired"
             || status["reason"] == "Gone"
-            || is_from_the_future(&status)
+            || is_revision_too_large(&status)
         {
-            return Ended::Expired;
+            return Interruption::Expired;
         }
     }
-    Ended::Failed { why: error.to_string(), retry_after: None }
+    Interruption::Failed { why: error.to_string(), retry_after: None }
 }
 
 struct State {
@@ -164,11 +164,11 @@ impl Client {
                 opened.mark_unchanged();
                 match self.round(&follow, &*feed, &*observer, &mut state).await {
                     Ok(()) => {}
-                    Err(Ended::Expired) => {
+                    Err(Interruption::Expired) => {
                         state.revision.clear();
                         pause(&mut state, None).await;
                     }
-                    Err(Ended::Unreachable(why)) => {
+                    Err(Interruption::Unreachable(why)) => {
                         observer.failed(&why);
                         // Others of this client may find the server first.
                         tokio::select! {
@@ -176,7 +176,7 @@ impl Client {
                             _ = opened.changed() => {}
                         }
                     }
-                    Err(Ended::Failed { why, retry_after }) => {
+                    Err(Interruption::Failed { why, retry_after }) => {
                         observer.failed(&why);
                         pause(&mut state, retry_after).await;
                     }
@@ -191,7 +191,7 @@ impl Client {
         feed: &dyn Receiver,
         observer: &dyn Observer,
         state: &mut State,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), Interruption> {
         if state.revision.is_empty() {
             state.revision = self.list(follow, feed, state.listed).await?;
             observer.changed();
@@ -204,21 +204,21 @@ impl Client {
 
     /// Lists all pages. The first list accepts any revision from the server's cache. After an expiry that could lead to
     /// the same 410 again, so then the newest state is requested.
-    async fn list(&self, follow: &Follow, feed: &dyn Receiver, newest: bool) -> Result<String, Ended> {
+    async fn list(&self, follow: &Follow, feed: &dyn Receiver, newest: bool) -> Result<String, Interruption> {
         feed.begin();
         let any = if newest { "" } else { "&resourceVersion=0&resourceVersionMatch=NotOlderThan" };
         let mut query = format!("limit={}{any}", follow.page);
         loop {
             let answer = self.request(&call(follow, &query, &follow.list_accept)).await?;
             if answer.code >= 400 {
-                return Err(refused(&answer));
+                return Err(classify_response(&answer));
             }
-            let page = feed.page(&answer.body).map_err(misread)?;
+            let page = feed.page(&answer.body).map_err(classify_view_error)?;
             if page.continue_token.is_empty() {
                 feed.finish(&page.resource_version);
                 return Ok(page.resource_version);
             }
-            query = format!("limit={}&continue={}", follow.page, escaped(&page.continue_token));
+            query = format!("limit={}&continue={}", follow.page, percent_encode(&page.continue_token));
         }
     }
 
@@ -228,7 +228,7 @@ impl Client {
         feed: &dyn Receiver,
         observer: &dyn Observer,
         state: &mut State,
-    ) -> Result<(), Ended> {
+    ) -> Result<(), Interruption> {
         let seconds = WATCH_SECONDS + random() % WATCH_SECONDS;
         let query =
             format!("watch=true&allowWatchBookmarks=true&timeoutSeconds={seconds}&resourceVersion={}", state.revision);
@@ -236,7 +236,7 @@ impl Client {
         feed.reset();
         let mut stream = match self.stream(&call(follow, &query, &follow.accept)).await? {
             Ok(stream) => stream,
-            Err(answer) => return Err(refused(&answer)),
+            Err(answer) => return Err(classify_response(&answer)),
         };
         let ended = loop {
             match stream.next().await {
@@ -246,19 +246,19 @@ impl Client {
                         state.revision = revision.to_string();
                         observer.changed();
                     }
-                    Err(error) => break Err(misread(error)),
+                    Err(error) => break Err(classify_view_error(error)),
                 },
                 Ok(None) => break Ok(()),
                 Err(error) => break Err(error.into()),
             }
         };
-        if began.elapsed() > LIVED {
-            state.backoff = BACKOFF_LIVED;
+        if began.elapsed() > WORKING_WATCH_MIN {
+            state.backoff = BACKOFF_RECONNECT;
             state.short = 0;
         }
         if ended.is_ok() && began.elapsed() < Duration::from_secs(1) {
             state.short += 1;
-            if state.short > SHORT_MAX {
+            if state.short > SHORT_WATCHES_MAX {
                 pause(state, None).await;
             }
         }
@@ -290,7 +290,7 @@ fn random() -> u64 {
 }
 
 /// Percent-encodes all characters that are not unreserved (RFC 3986).
-fn escaped(text: &str) -> String {
+fn percent_encode(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text.bytes() {
         if byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.' | b'~') {

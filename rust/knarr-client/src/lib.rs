@@ -35,5 +35,5 @@ pub use config::{Config, Exec, Login};
 pub use error::Error;
 pub use follow::{Follow, Observer, Receiver};
 pub use metrics::write_metrics;
-pub use plan::{Done, Step};
+pub use plan::{Step, StepResult};
 pub use socket::Socket;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use knarr_metrics::{Family, Histogram, head, sample};
+use knarr_metrics::{Family, Histogram, write_header, write_sample};
 
 use crate::config::Server;
 
@@ -26,9 +26,9 @@ pub(crate) fn record(method: &Method, server: &Server, status: Option<StatusCode
 /// Appends them in Prometheus' text format.
 pub fn write_metrics(out: &mut String) {
     let name = "rest_client_requests_total";
-    head(out, name, "counter", "Requests to API servers, by HTTP code.");
-    RESULTS.each(|labels, count| sample(out, name, labels, count.load(Relaxed)));
+    write_header(out, name, "counter", "Requests to API servers, by HTTP code.");
+    RESULTS.for_each(|labels, count| write_sample(out, name, labels, count.load(Relaxed)));
     let name = "rest_client_request_duration_seconds";
-    head(out, name, "histogram", "Time until the response of an API server began.");
-    DURATIONS.each(|labels, histogram| histogram.write(out, name, labels));
+    write_header(out, name, "histogram", "Time until the response of an API server began.");
+    DURATIONS.for_each(|labels, histogram| histogram.write(out, name, labels));
 }

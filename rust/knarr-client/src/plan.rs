@@ -33,7 +33,7 @@ pub struct Step {
 
 /// What came of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Done {
+pub enum StepResult {
     /// The written object. Revision 0: it has none (a Status, a Binding).
     Written {
         name: Box<str>,
@@ -46,7 +46,7 @@ pub enum Done {
     Failed(Error),
 }
 
-impl Done {
+impl StepResult {
     fn is_failure(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Failed(_))
     }
@@ -54,8 +54,8 @@ impl Done {
 
 impl Client {
     /// Sends a plan. Returns the results of its steps, in order.
-    pub async fn execute(&self, steps: &[Step]) -> Vec<Done> {
-        let mut done = vec![Done::Nothing; steps.len()];
+    pub async fn execute(&self, steps: &[Step]) -> Vec<StepResult> {
+        let mut done = vec![StepResult::Nothing; steps.len()];
         let mut order: Vec<usize> = (0..steps.len()).collect();
         order.sort_by_key(|&at| steps[at].group);
         for group in order.chunk_by(|&a, &b| steps[a].group == steps[b].group) {
@@ -75,25 +75,27 @@ impl Client {
         done
     }
 
-    async fn numbered(&self, at: usize, step: &Step) -> (usize, Done) {
+    async fn numbered(&self, at: usize, step: &Step) -> (usize, StepResult) {
         (at, self.step(step).await)
     }
 
-    async fn step(&self, step: &Step) -> Done {
+    async fn step(&self, step: &Step) -> StepResult {
         match self.request(&step.call).await {
-            Err(error) => Done::Failed(error),
+            Err(error) => StepResult::Failed(error),
             Ok(answer) if answer.code >= 400 => {
                 if moot(step, &answer) {
-                    Done::Nothing
+                    StepResult::Nothing
                 } else {
-                    Done::Refused(answer)
+                    StepResult::Refused(answer)
                 }
             }
             Ok(answer) => {
                 let written = written(&answer.body);
                 match (&step.absent, &written) {
-                    (Some(wanted), Done::Written { uid, .. }) if uid == wanted => Done::Refused(still_there(step)),
-                    (Some(_), _) => Done::Nothing,
+                    (Some(wanted), StepResult::Written { uid, .. }) if uid == wanted => {
+                        StepResult::Refused(still_there(step))
+                    }
+                    (Some(_), _) => StepResult::Nothing,
                     (None, _) => written,
                 }
             }
@@ -120,13 +122,13 @@ fn still_there(step: &Step) -> Answer {
 }
 
 /// Parses an object's metadata and skips the rest.
-fn written(body: &[u8]) -> Done {
+fn written(body: &[u8]) -> StepResult {
     let (mut name, mut uid, mut revision) = (Box::from(""), Box::from(""), 0);
-    let outcome = Cursor::new(body).members(|key, at| {
+    let outcome = Cursor::new(body).for_each_member(|key, at| {
         if key != b"metadata" || at.peek() != b'{' {
             return at.skip().map(drop);
         }
-        at.members(|key, at| {
+        at.for_each_member(|key, at| {
             let value = &body[at.skip()?];
             match key {
                 b"name" => name = text_of(value).into(),
@@ -138,8 +140,8 @@ fn written(body: &[u8]) -> Done {
         })
     });
     match outcome {
-        Ok(()) => Done::Written { name, uid, revision },
-        Err(error) => Done::Failed(Error::Broken(format!("the server's response: {error}"))),
+        Ok(()) => StepResult::Written { name, uid, revision },
+        Err(error) => StepResult::Failed(Error::Broken(format!("the server's response: {error}"))),
     }
 }
 
@@ -150,9 +152,9 @@ mod tests {
     #[test]
     fn only_the_metadata_of_an_answer_is_read() {
         let body = br#"{"kind":"Pod","metadata":{"name":"a","labels":{"uid":"x"},"uid":"u","resourceVersion":"7"},"spec":{"name":"no"}}"#;
-        assert_eq!(written(body), Done::Written { name: "a".into(), uid: "u".into(), revision: 7 });
+        assert_eq!(written(body), StepResult::Written { name: "a".into(), uid: "u".into(), revision: 7 });
         let status = br#"{"kind":"Status","metadata":{},"status":"Success"}"#;
-        assert_eq!(written(status), Done::Written { name: "".into(), uid: "".into(), revision: 0 });
+        assert_eq!(written(status), StepResult::Written { name: "".into(), uid: "".into(), revision: 0 });
         assert!(written(b"<html>").is_failure());
     }
 }

@@ -20,26 +20,26 @@ pub struct Pool {
     pub servers: Vec<Server>,
     /// The server that responded last.
     current: AtomicUsize,
-    many: Mutex<Vec<Many>>,
+    many: Mutex<Vec<SharedConnection>>,
     idle: Mutex<Vec<(http1::SendRequest<Body>, usize)>>,
     /// Held while a connection is opened, so that concurrent requests share it.
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
-    singles: AtomicBool,
+    is_http1: AtomicBool,
     /// The number of connections opened so far.
     pub opened: watch::Sender<u64>,
 }
 
-struct Many {
+struct SharedConnection {
     sender: http2::SendRequest<Body>,
     active: Arc<AtomicUsize>,
     server: usize,
 }
 
 /// A place on a connection, which is released when dropped.
-pub struct Place(Arc<AtomicUsize>);
+pub struct StreamSlot(Arc<AtomicUsize>);
 
-impl Drop for Place {
+impl Drop for StreamSlot {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -48,7 +48,7 @@ impl Drop for Place {
 /// A connection for one request. server: its index.
 pub enum Lease {
     One { sender: http1::SendRequest<Body>, server: usize },
-    Many { sender: http2::SendRequest<Body>, place: Place, server: usize },
+    Many { sender: http2::SendRequest<Body>, place: StreamSlot, server: usize },
 }
 
 impl Pool {
@@ -60,7 +60,7 @@ impl Pool {
             many: Mutex::default(),
             idle: Mutex::default(),
             opening: tokio::sync::Mutex::default(),
-            singles: AtomicBool::new(false),
+            is_http1: AtomicBool::new(false),
             opened: watch::Sender::new(0),
         }
     }
@@ -70,7 +70,7 @@ impl Pool {
         if let Some(lease) = self.kept() {
             return Ok(lease);
         }
-        if self.singles.load(Ordering::Relaxed) {
+        if self.is_http1.load(Ordering::Relaxed) {
             return self.open().await;
         }
         let _alone = self.opening.lock().await;
@@ -81,7 +81,7 @@ impl Pool {
     }
 
     /// Returns an HTTP/1.1 connection to the pool after its response was read.
-    pub async fn give_back(self: Arc<Self>, mut sender: http1::SendRequest<Body>, server: usize) {
+    pub async fn release(self: Arc<Self>, mut sender: http1::SendRequest<Body>, server: usize) {
         if sender.ready().await.is_ok() {
             self.idle.lock().push((sender, server));
         }
@@ -116,9 +116,9 @@ impl Pool {
         let mut many = self.many.lock();
         many.retain(|each| !each.sender.is_closed());
         let free = many.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
-        if let Some(Many { sender, active, server }) = free {
+        if let Some(SharedConnection { sender, active, server }) = free {
             active.fetch_add(1, Ordering::Relaxed);
-            return Some(Lease::Many { sender: sender.clone(), place: Place(active.clone()), server: *server });
+            return Some(Lease::Many { sender: sender.clone(), place: StreamSlot(active.clone()), server: *server });
         }
         drop(many);
         let mut idle = self.idle.lock();
@@ -140,13 +140,13 @@ impl Pool {
             }
             match sender {
                 Ok(Sender::One(sender)) => {
-                    self.singles.store(true, Ordering::Relaxed);
+                    self.is_http1.store(true, Ordering::Relaxed);
                     return Ok(Lease::One { sender, server });
                 }
                 Ok(Sender::Many(sender)) => {
                     let active = Arc::new(AtomicUsize::new(1));
-                    self.many.lock().push(Many { sender: sender.clone(), active: active.clone(), server });
-                    return Ok(Lease::Many { sender, place: Place(active), server });
+                    self.many.lock().push(SharedConnection { sender: sender.clone(), active: active.clone(), server });
+                    return Ok(Lease::Many { sender, place: StreamSlot(active), server });
                 }
                 Err(error) => {
                     failure = error;

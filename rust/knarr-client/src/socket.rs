@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::Error;
 use crate::dial::Body;
-use crate::error::words;
+use crate::error::describe_with_causes;
 
 /// The timeout is long, because the server contacts the node before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -45,8 +45,9 @@ impl Socket {
         protocols: &str,
         path: &str,
     ) -> Result<Self, Error> {
-        let lost =
-            |error: &hyper::Error| Error::Broken(format!("GET {path}: the connection was lost ({})", words(error)));
+        let lost = |error: &hyper::Error| {
+            Error::Broken(format!("GET {path}: the connection was lost ({})", describe_with_causes(error)))
+        };
         // The key only has to prevent that a cache responds instead of the server, so it need not be secret.
         let random = u128::from(RandomState::new().hash_one(1)) << 64 | u128::from(RandomState::new().hash_one(2));
         let request = request

@@ -23,9 +23,9 @@ fn provider() -> Arc<CryptoProvider> {
 
 /// The client certificate for new connections.
 #[derive(Debug, Default)]
-pub struct Shown(ArcSwapOption<CertifiedKey>);
+pub struct ClientCertificate(ArcSwapOption<CertifiedKey>);
 
-impl Shown {
+impl ClientCertificate {
     /// Like `set`, if the certificate differs from the current one. Returns whether it does.
     pub fn renew(&self, certificate: &[u8], key: &[u8]) -> Result<bool, Error> {
         let leaf = CertificateDer::from_pem_slice(certificate).ok();
@@ -67,7 +67,7 @@ fn refuse_expired(leaf: &CertificateDer<'_>) -> Result<(), Error> {
     Err(Error::Config(format!("the client certificate expired on {}: get a new kubeconfig", validity.not_after)))
 }
 
-impl ResolvesClientCert for Shown {
+impl ResolvesClientCert for ClientCertificate {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         self.0.load_full()
     }
@@ -90,12 +90,15 @@ fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
     if trusted.is_empty() {
         return Err(Error::Config("certificate-authority contains no PEM certificate".to_owned()));
     }
-    let verifier = ServerVerifier::trusting(trusted).map_err(|error| wrong(error.to_string()))?;
-    Ok(if config.ca_file.is_empty() { verifier } else { verifier.following(config.ca_file.clone().into()) })
+    let verifier = ServerVerifier::with_roots(trusted).map_err(|error| wrong(error.to_string()))?;
+    Ok(if config.ca_file.is_empty() { verifier } else { verifier.with_ca_file(config.ca_file.clone().into()) })
 }
 
 /// The settings for HTTP (h2 preferred), and those for connections that are upgraded, which HTTP/2 cannot.
-pub fn configs(config: &Config, shown: Arc<Shown>) -> Result<(Arc<ClientConfig>, Arc<ClientConfig>), Error> {
+pub fn configs(
+    config: &Config,
+    shown: Arc<ClientCertificate>,
+) -> Result<(Arc<ClientConfig>, Arc<ClientConfig>), Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|error| Error::Config(error.to_string()))?;

@@ -5,7 +5,7 @@ use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode}
 use hickory_proto::rr::{DNSClass, RecordType};
 
 use crate::index::Index;
-use crate::zone::{Zone, open_alias};
+use crate::zone::{Zone, unresolved_alias};
 
 /// What a client without EDNS takes in a datagram (RFC 1035, 2.3.4).
 const UDP_BYTES: u16 = 512;
@@ -53,7 +53,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     let [question] = &request.queries[..] else { return finish(reply, ResponseCode::FormErr, &request, transport) };
     let (name, kind) = (question.name(), question.query_type());
     let records_max = usize::from(bytes_max(&request, transport)) / RECORD_BYTES_MIN + 1;
-    let zone = Zone { index, domain: zone, spin, records_max };
+    let zone = Zone { index, domain: zone, rotation: spin, records_max };
     let found = if zone.contains(name) {
         let is_transfer = matches!(kind, RecordType::AXFR | RecordType::IXFR);
         if is_transfer || !matches!(question.query_class(), DNSClass::IN | DNSClass::ANY) {
@@ -71,7 +71,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     if reply.answers.is_empty() {
         reply.authorities.extend(zone.start_of_authority());
     }
-    let outside = open_alias(&reply.answers, kind).cloned();
+    let outside = unresolved_alias(&reply.answers, kind).cloned();
     match (finish(reply, code, &request, transport), outside) {
         (Answer::Reply(reply), Some(target)) => {
             let mut further = Message::new(request.metadata.id, MessageType::Query, OpCode::Query);
@@ -93,7 +93,7 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
 
 /// `reply`, an alias, combined with an upstream server's response for the alias's target; only `reply` if that response
 /// is not usable. If records are missing or do not fit, the result is marked as truncated, and the client uses TCP.
-pub fn joined(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
+pub fn join_upstream(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     let (Ok(mut whole), Ok(more)) = (Message::from_vec(reply), Message::from_vec(upstream)) else {
         return reply.to_vec();
     };
@@ -106,7 +106,7 @@ pub fn joined(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
 }
 
 /// An upstream server's response to `query`, shortened if that server has ignored the client's size limit.
-pub fn relayed(query: &[u8], response: Vec<u8>, transport: Transport) -> Vec<u8> {
+pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transport) -> Vec<u8> {
     let shortened = || {
         let bytes_max = bytes_max(&Message::from_vec(query).ok()?, transport);
         if response.len() > usize::from(bytes_max) {

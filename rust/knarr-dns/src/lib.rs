@@ -19,6 +19,6 @@ mod index;
 mod upstreams;
 mod zone;
 
-pub use answer::{Answer, Transport, answer, joined, relayed, server_failure};
+pub use answer::{Answer, Transport, answer, fit_upstream_response, join_upstream, server_failure};
 pub use index::{Endpoint, Index, Port, Service};
 pub use upstreams::Upstreams;

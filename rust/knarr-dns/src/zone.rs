@@ -50,7 +50,7 @@ pub(crate) struct Zone<'a> {
     /// In lower case, without the last dot.
     pub domain: &'a str,
     /// Rotates the records of a name.
-    pub spin: u32,
+    pub rotation: u32,
     /// More than fit into the response. No further ones are made, however large a Service is.
     pub records_max: usize,
 }
@@ -76,7 +76,7 @@ impl Zone<'_> {
     /// None: the name does not exist. Aliases within the zone are followed, and left out if they lead to no record.
     pub fn resolve(&self, name: &Name, kind: RecordType) -> Option<Records> {
         let mut found = self.look_up(name, kind)?;
-        while let Some(target) = open_alias(&found.answers, kind).filter(|target| self.contains(target)) {
+        while let Some(target) = unresolved_alias(&found.answers, kind).filter(|target| self.contains(target)) {
             match self.look_up(target, kind) {
                 Some(more) if !more.answers.is_empty() && found.answers.len() <= ALIASES_MAX => {
                     found.answers.extend(more.answers);
@@ -211,7 +211,7 @@ impl Zone<'_> {
             }
             last.1.clone()
         };
-        let by = (self.spin as usize).checked_rem(hosts.len())?;
+        let by = (self.rotation as usize).checked_rem(hosts.len())?;
         hosts.rotate_left(by);
         Some(hosts.into_iter().flat_map(move |(endpoint, address, ports)| {
             let numbers = numbers(ports);
@@ -231,7 +231,7 @@ fn alias(name: &Name, kind: RecordType, target: &str) -> Option<Records> {
 }
 
 /// The target of the last record, if that is an alias and the query asked for something else.
-pub(crate) fn open_alias(answers: &[Record], kind: RecordType) -> Option<&Name> {
+pub(crate) fn unresolved_alias(answers: &[Record], kind: RecordType) -> Option<&Name> {
     match &answers.last()?.data {
         RData::CNAME(CNAME(target)) if kind != RecordType::CNAME => Some(target),
         _ => None,
@@ -302,7 +302,7 @@ mod tests {
         };
         let mut index = Index::default();
         index.put("a", "db", Service::Headless { endpoints: (0..2000).map(endpoint).collect() });
-        let zone = Zone { index: &index, domain: "local", spin: 7, records_max: 10 };
+        let zone = Zone { index: &index, domain: "local", rotation: 7, records_max: 10 };
         let name = |text| Name::from_ascii(text).unwrap();
         let found = [
             zone.resolve(&name("db.a.svc.local."), RecordType::A),

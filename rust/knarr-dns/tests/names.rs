@@ -5,7 +5,8 @@
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};
 use knarr_dns::{
-    Answer, Endpoint, Index, Port, Service, Transport, Upstreams, answer, joined, relayed, server_failure,
+    Answer, Endpoint, Index, Port, Service, Transport, Upstreams, answer, fit_upstream_response, join_upstream,
+    server_failure,
 };
 use proptest::prelude::*;
 
@@ -235,10 +236,11 @@ fn aliases_are_followed_inside_and_handed_on_outside() {
         60,
         data,
     ));
-    let whole = Message::from_vec(&joined(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
+    let whole =
+        Message::from_vec(&join_upstream(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
     let texts: Vec<String> = whole.answers.iter().map(|r| r.data.to_string()).collect();
     assert_eq!(texts, ["example.org.", "192.0.2.1"]);
-    assert_eq!(joined(&reply, b"nonsense", bytes_max), reply);
+    assert_eq!(join_upstream(&reply, b"nonsense", bytes_max), reply);
 }
 
 #[test]
@@ -261,8 +263,8 @@ fn an_external_name_with_many_addresses_is_complete_or_marked_as_truncated() {
                 data,
             ));
         }
-        let whole =
-            Message::from_vec(&joined(&reply, &upstream.to_vec().expect("upstream"), bytes_max)).expect("joined");
+        let whole = Message::from_vec(&join_upstream(&reply, &upstream.to_vec().expect("upstream"), bytes_max))
+            .expect("joined");
         (whole.answers.len(), whole.metadata.truncation)
     };
     assert_eq!(resolve(Transport::Udp, false, 40, false), (28, true));
@@ -322,7 +324,7 @@ fn a_datagram_keeps_to_what_the_client_takes() {
 
     // an upstream server that sends all of them to a client without EDNS
     query.edns = None;
-    let cut = relayed(
+    let cut = fit_upstream_response(
         &query.to_vec().expect("query"),
         reply(&query, Transport::Tcp).1.to_vec().expect("all"),
         Transport::Udp,
@@ -358,7 +360,7 @@ proptest! {
     #[test]
     fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         answer(&index(), ZONE, &bytes, Transport::Udp, 1);
-        joined(&bytes, &bytes, 512);
+        join_upstream(&bytes, &bytes, 512);
 server_failure(&bytes, Transport::Udp);
     }
 

@@ -45,7 +45,7 @@ pub fn shared_key(secret: &[u8]) -> Key {
 }
 
 /// The id of the key that a stored value is encrypted with; None for a plain value.
-pub(crate) fn id_in(value: &[u8]) -> Option<&str> {
+pub(crate) fn key_id_of_value(value: &[u8]) -> Option<&str> {
     let rest = value.strip_prefix(PREFIX)?;
     Some(rest.get(..ID_BYTES).and_then(|id| std::str::from_utf8(id).ok()).unwrap_or("?"))
 }
@@ -94,7 +94,7 @@ impl Keys {
     }
 
     pub fn decrypt(&self, path: &[u8], value: &[u8]) -> Result<Vec<u8>, Error> {
-        let cipher = self.cipher(id_in(value).ok_or(Error::Damaged)?)?;
+        let cipher = self.cipher(key_id_of_value(value).ok_or(Error::Damaged)?)?;
         let parts = value
             .get(HEADER_BYTES - 1..)
             .and_then(|rest| rest.strip_prefix(b":"))

@@ -12,7 +12,7 @@ use knarr_store::{
 use parking_lot::RwLock;
 
 use crate::keyring::{KEYRING, Keyring};
-use crate::keys::{Error, Key, Keys, id_in};
+use crate::keys::{Error, Key, Keys, key_id_of_value};
 
 /// What the paths of Secrets begin with.
 pub const SECRETS: &[u8] = b"core/secrets/";
@@ -76,7 +76,9 @@ impl Cipher {
 
     /// Decrypts a record of [`SPACE`]. One that is not encrypted is returned unchanged.
     fn decrypt(&self, path: &[u8], record: &Arc<Record>) -> Result<Arc<Record>, StoreError> {
-        let Some(id) = id_in(&record.value).filter(|_| path.starts_with(SECRETS)) else { return Ok(record.clone()) };
+        let Some(id) = key_id_of_value(&record.value).filter(|_| path.starts_with(SECRETS)) else {
+            return Ok(record.clone());
+        };
         self.key(id);
         let value = self.keys.read().decrypt(path, &record.value).map_err(|error| to_store_error(path, &error))?;
         Ok(Arc::new(Record { value: value.into(), ..Record::clone(record) }))
@@ -157,15 +159,15 @@ impl EncryptedStore {
     /// The value of [`KEYRING`] that makes a key the current one, and hands it to those who have one of `others`.
     ///
     /// Errors: there are no random numbers.
-    pub fn keyring(current: &Key, others: &[Key]) -> Result<Vec<u8>, StoreError> {
+    pub fn encode_keyring(current: &Key, others: &[Key]) -> Result<Vec<u8>, StoreError> {
         Keyring::encode(current, others).map_err(|error| to_store_error(KEYRING, &error))
     }
 
     /// The number of Secrets by the id of their key; "" stands for those that are not encrypted.
-    pub fn census(&self) -> Result<BTreeMap<String, u64>, StoreError> {
+    pub fn count_by_key(&self) -> Result<BTreeMap<String, u64>, StoreError> {
         let mut counts = BTreeMap::new();
         self.inner.visit(SPACE, SECRETS, SECRETS_END, None, &mut |_, record| {
-            *counts.entry(id_in(&record.value).unwrap_or_default().to_owned()).or_default() += 1;
+            *counts.entry(key_id_of_value(&record.value).unwrap_or_default().to_owned()).or_default() += 1;
             true
         })?;
         Ok(counts)
@@ -175,10 +177,10 @@ impl EncryptedStore {
     /// unless it has changed meanwhile.
     ///
     /// Errors: one of them cannot be decrypted.
-    pub fn rewrites(&self, id: &str, limit: usize) -> Result<Vec<Txn>, StoreError> {
+    pub fn plan_rewrites(&self, id: &str, limit: usize) -> Result<Vec<Txn>, StoreError> {
         let mut stale = Vec::new();
         self.inner.visit(SPACE, SECRETS, SECRETS_END, None, &mut |path, record| {
-            if id_in(&record.value) != Some(id) {
+            if key_id_of_value(&record.value) != Some(id) {
                 stale.push((path.clone(), record.clone()));
             }
             stale.len() < limit
@@ -295,8 +297,8 @@ impl Store for EncryptedStore {
         if concerns_secrets(&txn) { self.transact(txn) } else { self.inner.txn(txn) }
     }
 
-    fn txn_unhurried(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
-        if concerns_secrets(&txn) { self.transact(txn) } else { self.inner.txn_unhurried(txn) }
+    fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+        if concerns_secrets(&txn) { self.transact(txn) } else { self.inner.txn_deferrable(txn) }
     }
 
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>> {
@@ -315,8 +317,8 @@ impl Store for EncryptedStore {
         self.inner.standing_after(known)
     }
 
-    fn can_go_back(&self) -> bool {
-        self.inner.can_go_back()
+    fn can_roll_back(&self) -> bool {
+        self.inner.can_roll_back()
     }
 
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>> {

@@ -27,7 +27,7 @@ fn value(store: &dyn Store, key: &[u8]) -> Bytes {
 }
 
 fn activate(raw: &MemoryStore, key: &Key, others: &[Key]) {
-    raw.txn_now(put(KEYRING, &EncryptedStore::keyring(key, others).unwrap())).unwrap();
+    raw.txn_now(put(KEYRING, &EncryptedStore::encode_keyring(key, others).unwrap())).unwrap();
 }
 
 fn over(inner: Arc<dyn Store>, key: Key) -> EncryptedStore {
@@ -127,7 +127,7 @@ async fn a_master_that_lags_behind_writes_with_the_new_key() {
     let store = over(MemoryMember::join(&group), FIRST);
     activate(&group, &SECOND, &[FIRST]);
     assert!(store.txn(put(A, b"password")).await.unwrap().succeeded);
-    assert_eq!(store.census().unwrap(), BTreeMap::from([(key_id(&SECOND), 1)]));
+    assert_eq!(store.count_by_key().unwrap(), BTreeMap::from([(key_id(&SECOND), 1)]));
     assert_eq!(value(&over(group, SECOND), A), "password");
 }
 
@@ -138,7 +138,7 @@ async fn a_rewrite_never_undoes_a_concurrent_update() {
         store.txn(put(path, b"old")).await.unwrap();
     }
     activate(&raw, &SECOND, &[FIRST]);
-    let rewrites = store.rewrites(&key_id(&SECOND), 10).unwrap();
+    let rewrites = store.plan_rewrites(&key_id(&SECOND), 10).unwrap();
     store.txn(put(B, b"new")).await.unwrap();
     for rewrite in rewrites {
         store.txn(rewrite).await.unwrap();

@@ -11,7 +11,9 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
 use tonic::{Code, ConnectError, Request, Status};
 
-use crate::api::{Client, CompactionRequest, KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse};
+use crate::api::{
+    Client, CompactionRequest, KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
+};
 
 /// A member that takes longer for a read is overloaded or cut off.
 const READ_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -21,7 +23,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// A client for the configured members of etcd.
-pub struct Calls {
+pub struct FailoverClient {
     members: Vec<(String, Channel)>,
     /// The index of the member in use.
     at: AtomicUsize,
@@ -43,13 +45,13 @@ impl From<Failure> for StoreError {
         match failure {
             Failure::Unanswered => Self::NoLeader,
             Failure::Unknown => Self::OutcomeUnknown,
-            Failure::Refused(status) => refusal(&status),
+            Failure::Refused(status) => to_store_error(&status),
         }
     }
 }
 
 /// etcd's errors are told apart by their text: the code is the same for many (etcd `rpctypes/error.go`).
-pub fn refusal(status: &Status) -> StoreError {
+pub fn to_store_error(status: &Status) -> StoreError {
     let text = status.message();
     let says = |part: &str| text.contains(part);
     if says("database space exceeded") {
@@ -101,14 +103,14 @@ fn classify(status: &Status) -> FailureKind {
 }
 
 /// Wraps a message so that a member without a leader rejects it at once.
-pub fn led<T>(message: T) -> Request<T> {
+pub fn require_leader<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
     request
 }
 
 /// Converts etcd's key-value pair to a record.
-pub fn record(kv: KeyValue) -> Record {
+pub fn to_record(kv: KeyValue) -> Record {
     Record {
         value: kv.value.into(),
         create_revision: Revision(kv.create_revision.cast_unsigned()),
@@ -122,7 +124,7 @@ pub fn revision_of(header: Option<&ResponseHeader>) -> Revision {
     Revision(header.map_or(0, |header| header.revision.cast_unsigned()))
 }
 
-impl Calls {
+impl FailoverClient {
     pub fn new(members: Vec<(String, Channel)>) -> Self {
         Self { members, at: AtomicUsize::new(0) }
     }
@@ -139,7 +141,7 @@ impl Calls {
     }
 
     /// Switches to the next member, if member `failed` is still in use.
-    pub fn leave(&self, failed: usize) {
+    pub fn fail_over(&self, failed: usize) {
         let next = (failed + 1) % self.members.len();
         let _ = self.at.compare_exchange(failed, next, Ordering::Relaxed, Ordering::Relaxed);
         tracing::debug!(address = self.members[failed].0, "call to etcd failed");
@@ -170,7 +172,7 @@ impl Calls {
                 Ok(Err(status)) if matches!(classify(&status), FailureKind::Refused) => {
                     return Err(Failure::Refused(status));
                 }
-                Ok(Err(_)) | Err(_) => self.leave(at),
+                Ok(Err(_)) | Err(_) => self.fail_over(at),
             }
             tried += 1;
             if Instant::now() >= end {
@@ -193,17 +195,17 @@ impl Calls {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(status)) => status,
                 Err(_) => {
-                    self.leave(at);
+                    self.fail_over(at);
                     return Err(Failure::Unknown);
                 }
             };
             match classify(&status) {
                 FailureKind::Refused => return Err(Failure::Refused(status)),
                 FailureKind::Unknown => {
-                    self.leave(at);
+                    self.fail_over(at);
                     return Err(Failure::Unknown);
                 }
-                FailureKind::Retryable => self.leave(at),
+                FailureKind::Retryable => self.fail_over(at),
             }
         }
         Err(Failure::Unanswered)
@@ -211,7 +213,7 @@ impl Calls {
 
     pub async fn range(&self, limit: Duration, request: RangeRequest) -> Result<RangeResponse, Failure> {
         let call = |channel: Channel| {
-            let request = led(request.clone());
+            let request = require_leader(request.clone());
             async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
         };
         self.read(limit, call).await
@@ -219,7 +221,7 @@ impl Calls {
 
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Failure> {
         let call = |channel: Channel| {
-            let request = led(request.clone());
+            let request = require_leader(request.clone());
             async move { Ok(Client::new(channel).txn(request).await?.into_inner()) }
         };
         self.write(call).await
@@ -230,7 +232,7 @@ impl Calls {
         let call = |channel: Channel| async move { Client::new(channel).compact(request).await.map(|_| ()) };
         match self.read(limit, call).await {
             // Another client has already compacted this revision.
-            Err(Failure::Refused(status)) if matches!(refusal(&status), StoreError::Compacted { .. }) => Ok(()),
+            Err(Failure::Refused(status)) if matches!(to_store_error(&status), StoreError::Compacted { .. }) => Ok(()),
             done => done,
         }
     }

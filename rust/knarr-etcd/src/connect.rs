@@ -6,7 +6,7 @@ use std::time::Duration;
 use knarr_base::{Clock, limits};
 use tonic::transport::{Channel, Endpoint};
 
-use crate::error::{ConnectError, innermost};
+use crate::error::{ConnectError, root_cause};
 use crate::tls::{Connector, TlsFiles};
 
 /// etcd closes connections that send keep-alive pings more often than every 5 s.
@@ -27,7 +27,7 @@ pub struct Options {
     /// Identifies the cluster whose data is under the prefix.
     pub cluster: String,
     /// The cluster has used this prefix before, so its data must be there.
-    pub known: bool,
+    pub must_exist: bool,
     /// This master's name, which is unique in the cluster.
     pub name: String,
     /// Where the other masters reach this one.
@@ -43,7 +43,7 @@ pub struct Options {
     /// Called if the state in memory cannot be continued: etcd was restored from an older backup, or was compacted
     /// while this master could not reach it. The store is closed then. By default the process ends, to be started
     /// again.
-    pub lost: Arc<dyn Fn(&str) + Send + Sync>,
+    pub on_state_lost: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 impl Options {
@@ -61,14 +61,14 @@ impl Options {
             tls: None,
             prefix: prefix.to_owned(),
             cluster: cluster.to_owned(),
-            known: false,
+            must_exist: false,
             name: name.to_owned(),
             address: address.to_owned(),
             level: knarr_store::LEVEL_ENCRYPTION,
             clock,
             history: Duration::from_secs(limits::HISTORY_SECONDS),
             history_bytes_max: limits::HISTORY_BYTES_MAX,
-            lost: Arc::new(|why| {
+            on_state_lost: Arc::new(|why| {
                 tracing::error!(error = why, "cannot follow etcd; this server restarts with the current state");
                 std::process::abort();
             }),
@@ -79,9 +79,9 @@ impl Options {
     pub(crate) fn channels(&self) -> Result<Vec<(String, Channel)>, ConnectError> {
         let tls = self.tls.as_ref().map(Connector::load).transpose()?;
         let open = |address: &String| {
-            let wrong = |error: tonic::transport::Error| ConnectError::Unanswered {
+            let wrong = |error: tonic::transport::Error| ConnectError::Unreachable {
                 address: address.clone(),
-                why: innermost(&error).to_string(),
+                why: root_cause(&error).to_string(),
             };
             // With `https`, tonic would add its own TLS to the connector's.
             let endpoint = Endpoint::from_shared(format!("http://{address}"))

@@ -13,12 +13,12 @@ use tokio::task::JoinSet;
 
 use crate::api::request_op::Request;
 use crate::api::{PutRequest, RangeRequest, RequestOp, TxnRequest};
-use crate::client::{Calls, Failure, record, revision_of};
+use crate::client::{FailoverClient, Failure, revision_of, to_record};
 use crate::connect::Options;
 use crate::error::ConnectError;
-use crate::layout::{Layout, Place};
-use crate::pages::Pages;
-use crate::preflight::{failed, inspect, marker};
+use crate::layout::{KeyKind, Layout};
+use crate::pages::Pager;
+use crate::preflight::{encode_marker, inspect, to_connect_error};
 use crate::store::Worker;
 use crate::txn::OPS_MAX;
 
@@ -32,7 +32,7 @@ const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20)
 
 /// What was copied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Copied {
+pub struct CopyReport {
     pub records: u64,
     /// The revision of the copy.
     pub revision: Revision,
@@ -72,7 +72,7 @@ type Records = Vec<(Bytes, std::sync::Arc<Record>)>;
 /// Copies all records of `from`, which nobody may change meanwhile, to the empty prefix of `options`.
 ///
 /// Errors: [`CopyError`].
-pub fn copy(from: &dyn Store, options: &Options) -> Result<Copied, CopyError> {
+pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError> {
     let (mut records, mut newest) = (Records::new(), Revision(0));
     for space in KeySpace::ALL {
         let layout = Layout::new(&options.prefix);
@@ -94,7 +94,7 @@ fn put(key: &Bytes, value: &Bytes) -> RequestOp {
 }
 
 struct Target {
-    calls: std::sync::Arc<Calls>,
+    calls: std::sync::Arc<FailoverClient>,
     /// The key that fills gaps.
     filler: Bytes,
     at: Revision,
@@ -130,7 +130,7 @@ impl Target {
 /// The key of the first record in which two stores differ. It verifies a copy out of etcd.
 ///
 /// Errors: a store cannot be read.
-pub fn difference(one: &dyn Store, other: &dyn Store) -> Result<Option<String>, StoreError> {
+pub fn first_difference(one: &dyn Store, other: &dyn Store) -> Result<Option<String>, StoreError> {
     for space in KeySpace::ALL {
         let mut expected = Records::new();
         one.visit(space, b"", b"", None, &mut |key, record| {
@@ -152,20 +152,20 @@ pub fn difference(one: &dyn Store, other: &dyn Store) -> Result<Option<String>, 
     Ok(None)
 }
 
-async fn write(records: Records, newest: Revision, options: &Options) -> Result<Copied, CopyError> {
-    let (calls, layout) = (std::sync::Arc::new(Calls::new(options.channels()?)), Layout::new(&options.prefix));
+async fn write(records: Records, newest: Revision, options: &Options) -> Result<CopyReport, CopyError> {
+    let (calls, layout) = (std::sync::Arc::new(FailoverClient::new(options.channels()?)), Layout::new(&options.prefix));
     if inspect(&calls, &layout, &Options { cluster: String::new(), ..options.clone() }).await? {
         return Err(CopyError::Taken { prefix: options.prefix.clone() });
     }
     let current = RangeRequest { key: layout.cluster(), count_only: true, ..RangeRequest::default() };
-    let answer = calls.range(RESPONSE_TIMEOUT, current).await.map_err(|failure| failed(&calls, failure))?;
+    let answer = calls.range(RESPONSE_TIMEOUT, current).await.map_err(|failure| to_connect_error(&calls, failure))?;
     let at = revision_of(answer.header.as_ref());
-    let mut target = Target { calls: calls.clone(), filler: layout.copying(), at };
+    let mut target = Target { calls: calls.clone(), filler: layout.filler_key(), at };
     let first = records.first().map_or(newest, |(_, record)| record.mod_revision);
     let reachable = newest.0.saturating_sub(at.0) <= GAP_MAX;
     let (kept, newest) = (reachable && at < first, if reachable { newest } else { at });
     // This marker keeps every cluster from using the prefix until the copy is complete.
-    let unfinished = (layout.cluster(), marker("an unfinished copy", 0));
+    let unfinished = (layout.cluster(), encode_marker("an unfinished copy", 0));
     let mut begin = Some(put(&unfinished.0, &unfinished.1));
     if kept {
         for group in records.chunk_by(|(_, one), (_, next)| one.mod_revision == next.mod_revision) {
@@ -195,31 +195,31 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
     target.fill(newest).await?;
     verify(&calls, &layout, &records, kept).await?;
     let finish = TxnRequest {
-        success: vec![put(&layout.cluster(), &marker(&options.cluster, options.level))],
+        success: vec![put(&layout.cluster(), &encode_marker(&options.cluster, options.level))],
         ..TxnRequest::default()
     };
     let revision = revision_of(calls.txn(finish).await?.header.as_ref());
     // Watches from before the copy cannot be continued, because deletions were not copied.
     calls.compact(RESPONSE_TIMEOUT, revision).await?;
-    Ok(Copied { records: records.len() as u64, revision, kept })
+    Ok(CopyReport { records: records.len() as u64, revision, kept })
 }
 
 /// Reads the copy back and compares it with the source.
-async fn verify(calls: &Calls, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
+async fn verify(calls: &FailoverClient, layout: &Layout, records: &Records, kept: bool) -> Result<(), CopyError> {
     let mut expected: Vec<_> = records.iter().collect();
     expected.sort_by(|(one, _), (other, _)| one.cmp(other));
     let mut expected = expected.into_iter();
     let (mut key, range_end) = layout.all();
-    let mut pages = Pages::new();
+    let mut pages = Pager::new();
     loop {
         let request = RangeRequest { key, range_end: range_end.clone(), ..RangeRequest::default() };
         let answer = pages.read(calls, request).await?;
         key = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
         for kv in answer.kvs {
-            if !matches!(layout.place(&kv.key), Place::Record(..)) {
+            if !matches!(layout.classify(&kv.key), KeyKind::Record(..)) {
                 continue;
             }
-            let (name, found) = (kv.key.clone(), record(kv));
+            let (name, found) = (kv.key.clone(), to_record(kv));
             let same = expected.next().is_some_and(|(key, wanted)| {
                 name == key[..] && found.value == wanted.value && (!kept || found.mod_revision == wanted.mod_revision)
             });

@@ -23,10 +23,12 @@ use tonic::transport::Channel;
 
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
-use crate::api::{Client, Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use crate::api::{
+    Client, Compare, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest,
+};
 use crate::client::{Failure, revision_of};
 use crate::group::Group;
-use crate::preflight::marker;
+use crate::preflight::encode_marker;
 use crate::shared::Shared;
 
 /// How long a dead master keeps the leadership. etcd checks twice a second for leases that have ended.
@@ -45,17 +47,17 @@ impl Shared {
     pub async fn register(&self) -> Result<(), Failure> {
         let key = self.layout.master(&self.options.name);
         let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let before = self.calls.range(RESPONSE_TIMEOUT, request).await?.kvs.into_iter().next();
+        let before = self.client.range(RESPONSE_TIMEOUT, request).await?.kvs.into_iter().next();
         if let Some(before) = before.filter(|before| before.lease != 0) {
             self.revoke(before.lease).await;
         }
         let request = LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 };
         let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
-        let lease = self.calls.write(call).await?.into_inner().id;
-        let value = marker(&self.options.address, self.options.level);
+        let lease = self.client.write(call).await?.into_inner().id;
+        let value = encode_marker(&self.options.address, self.options.level);
         let request = TxnRequest { success: vec![put(key, value, lease)], ..TxnRequest::default() };
-        self.calls.txn(request).await?;
-        self.stand(|group| {
+        self.client.txn(request).await?;
+        self.update_group(|group| {
             group.lease = lease;
             group.serves = true;
         });
@@ -63,38 +65,38 @@ impl Shared {
     }
 
     /// Changes the group's state and publishes the result.
-    pub fn stand(&self, change: impl FnOnce(&mut Group)) {
+    pub fn update_group(&self, change: impl FnOnce(&mut Group)) {
         change(&mut self.group.lock());
-        self.show();
+        self.publish_status();
     }
 
     async fn revoke(&self, id: i64) {
         let request = LeaseRevokeRequest { id };
         let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
-        let _ = self.calls.write(call).await; // otherwise it ends by itself
+        let _ = self.client.write(call).await; // otherwise it ends by itself
     }
 
     /// Ends this master's lease.
     pub async fn resign(&self) {
         let lease = {
             let mut group = self.group.lock();
-            group.stops = true;
+            group.is_stopping = true;
             std::mem::take(&mut group.lease)
         };
-        self.show();
+        self.publish_status();
         if lease != 0 {
             self.revoke(lease).await;
         }
     }
 
     /// Renews the lease, and leads if nobody else does.
-    pub async fn lead(self: Arc<Self>) {
+    pub async fn run_elections(self: Arc<Self>) {
         let mut renewed = Instant::now();
         while self.is_open() {
-            self.settle_sole().await;
+            self.reconcile_read_lease().await;
             let (lease, stops) = {
                 let group = self.group.lock();
-                (group.lease, group.stops)
+                (group.lease, group.is_stopping)
             };
             if stops {
                 return;
@@ -109,17 +111,17 @@ impl Shared {
                     Ok(()) => renewed = asked,
                     Err(StoreError::LeaseNotFound { .. }) => {
                         tracing::warn!("this master's lease in etcd has expired");
-                        self.stand(|group| group.lease = 0);
+                        self.update_group(|group| group.lease = 0);
                         continue; // the others should know at once that this master is back
                     }
-                    Err(_) if renewed.elapsed() > TTL => self.stand(|group| group.lease = 0),
+                    Err(_) if renewed.elapsed() > TTL => self.update_group(|group| group.lease = 0),
                     Err(_) => {}
                 }
             }
             self.campaign().await;
             tokio::select! {
                 () = sleep(RENEW_INTERVAL) => {}
-                () = self.regrouped.notified() => {}
+                () = self.group_changed.notified() => {}
             }
         }
     }
@@ -144,8 +146,8 @@ impl Shared {
         let request = TxnRequest { compare: vec![absent], success: vec![put(key, name, lease)], failure: Vec::new() };
         tracing::debug!("election started");
         // The watch reports who has won.
-        if let Ok(answer) = self.calls.txn(request).await {
-            self.wanted(revision_of(answer.header.as_ref()));
+        if let Ok(answer) = self.client.txn(request).await {
+            self.request_progress(revision_of(answer.header.as_ref()));
         }
     }
 }

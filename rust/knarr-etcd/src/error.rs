@@ -11,7 +11,7 @@ pub enum ConnectError {
     File { path: PathBuf, why: String },
     /// No member responds. The fields describe the first one.
     #[error("no etcd answers at {address}: {why}")]
-    Unanswered { address: String, why: String },
+    Unreachable { address: String, why: String },
     /// The member's certificate is not signed by the given CA, or is for another name.
     #[error("the etcd at {address} is not trusted: {why}")]
     Untrusted { address: String, why: String },
@@ -42,7 +42,7 @@ pub enum ConnectError {
 }
 
 /// The last cause in a chain of errors, which is the most specific one.
-pub(crate) fn innermost<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn std::error::Error + 'static) {
+pub(crate) fn root_cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> &'a (dyn std::error::Error + 'static) {
     let mut last = error;
     while let Some(source) = last.source() {
         last = source;

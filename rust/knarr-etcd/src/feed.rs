@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::Revision;
-use knarr_store::{Followed, KeySpace, Record};
+use knarr_store::{KeySpace, MirroredChange, Record};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -17,10 +17,10 @@ use crate::api::{
     Client, Event, KeyValue, RangeRequest, RangeResponse, WatchCreateRequest, WatchProgressRequest, WatchRequest,
     WatchResponse,
 };
-use crate::client::{Calls, Failure, led, record, revision_of};
-use crate::layout::Place;
-use crate::pages::Pages;
-use crate::read_lease::Gate;
+use crate::client::{FailoverClient, Failure, require_leader, revision_of, to_record};
+use crate::layout::KeyKind;
+use crate::pages::Pager;
+use crate::read_lease::RevisionQueue;
 use crate::shared::Shared;
 
 /// How many revisions before the current one are read as history, so that clients continue their watches after a
@@ -49,7 +49,11 @@ enum WatchEnd {
 type WatchStream = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
 
 /// Starts a watch from revision `from` on.
-async fn watch(calls: &Calls, (key, range_end): (Bytes, Bytes), from: Revision) -> Result<WatchStream, Status> {
+async fn watch(
+    calls: &FailoverClient,
+    (key, range_end): (Bytes, Bytes),
+    from: Revision,
+) -> Result<WatchStream, Status> {
     let (requests, outgoing) = mpsc::channel(4);
     let create = WatchCreateRequest {
         key: key.into(),
@@ -60,7 +64,7 @@ async fn watch(calls: &Calls, (key, range_end): (Bytes, Bytes), from: Revision) 
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     let _ = requests.send(create).await; // the receiver is below
     let mut client = Client::new(calls.current().1);
-    let stream = client.watch(led(ReceiverStream::new(outgoing))).await?.into_inner();
+    let stream = client.watch(require_leader(ReceiverStream::new(outgoing))).await?.into_inner();
     Ok((requests, stream))
 }
 
@@ -68,7 +72,7 @@ impl Shared {
     /// The revision up to which etcd's history is compacted, or 0. etcd reports it only when it cancels a watch.
     async fn fetch_compact_revision(&self) -> Result<Revision, Status> {
         // The marker of the cluster exists, so there is at least one event if nothing is compacted.
-        let (_requests, mut stream) = watch(&self.calls, (self.layout.cluster(), Bytes::new()), Revision(1)).await?;
+        let (_requests, mut stream) = watch(&self.client, (self.layout.cluster(), Bytes::new()), Revision(1)).await?;
         while let Some(message) = stream.message().await? {
             if message.canceled {
                 return Ok(Revision(message.compact_revision.cast_unsigned()));
@@ -83,27 +87,27 @@ impl Shared {
     /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
     pub async fn load(&self) -> Result<Revision, Failure> {
         let marker = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
-        let answer = self.calls.range(RESPONSE_TIMEOUT, marker).await?;
+        let answer = self.client.range(RESPONSE_TIMEOUT, marker).await?;
         let now = revision_of(answer.header.as_ref());
-        self.set_etcd(answer.header.as_ref().map_or(0, |header| header.cluster_id));
+        self.set_etcd_id(answer.header.as_ref().map_or(0, |header| header.cluster_id));
         let compacted = timeout(RESPONSE_TIMEOUT, self.fetch_compact_revision()).await;
         let oldest = compacted.map_err(|_| Failure::Unanswered)?.map_err(Failure::Refused)?;
         let at = Revision(now.0.saturating_sub(INITIAL_HISTORY_REVISIONS)).max(oldest).max(Revision(1));
         let (mut from, end) = self.layout.all();
         let revision = at.0.cast_signed();
         let rest = |key: Bytes| RangeRequest { key, range_end: end.clone(), revision, ..RangeRequest::default() };
-        let mut pages = Pages::new();
-        let mut answer: RangeResponse = pages.read(&self.calls, rest(from)).await?;
+        let mut pages = Pager::new();
+        let mut answer: RangeResponse = pages.read(&self.client, rest(from)).await?;
         while answer.more {
             from = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
             // The next page is on its way while this one is added.
-            let (next, ()) = tokio::join!(pages.read(&self.calls, rest(from)), async { self.load_page(answer.kvs) });
+            let (next, ()) = tokio::join!(pages.read(&self.client, rest(from)), async { self.load_page(answer.kvs) });
             answer = next?;
         }
         self.load_page(answer.kvs);
-        self.machine.loaded(at);
+        self.machine.finish_load(at);
         self.progress.advance(at);
-        self.wanted(now);
+        self.request_progress(now);
         Ok(now)
     }
 
@@ -124,9 +128,9 @@ impl Shared {
     fn load_page(&self, kvs: Vec<KeyValue>) {
         let mut spaces: [Vec<(Bytes, Record)>; 2] = Default::default();
         for kv in kvs {
-            match self.layout.place(&kv.key) {
-                Place::Record(space, key) => spaces[usize::from(space.number())].push((key, record(kv))),
-                place => self.note(place, Some(record(kv))),
+            match self.layout.classify(&kv.key) {
+                KeyKind::Record(space, key) => spaces[usize::from(space.number())].push((key, to_record(kv))),
+                place => self.record_change(place, Some(to_record(kv))),
             }
         }
         for (space, records) in KeySpace::ALL.into_iter().zip(spaces) {
@@ -135,11 +139,11 @@ impl Shared {
     }
 
     /// Follows etcd until the store is closed, or until it cannot be followed.
-    pub async fn feed(self: Arc<Self>) {
+    pub async fn run_feed(self: Arc<Self>) {
         let mut stuck = STALL_TIMEOUT;
         while self.is_open() {
             if let WatchEnd::Lost(why) = self.follow(&mut stuck).await {
-                self.lose(&why);
+                self.fail(&why);
                 return;
             }
             sleep(REOPEN_PAUSE).await;
@@ -150,16 +154,16 @@ impl Shared {
         if let Err(why) = self.check_history().await {
             return WatchEnd::Lost(why);
         }
-        let member = self.calls.current().0;
+        let member = self.client.current().0;
         let opened =
-            timeout(STALL_TIMEOUT, watch(&self.calls, self.layout.all(), self.progress.applied().next())).await;
+            timeout(STALL_TIMEOUT, watch(&self.client, self.layout.all(), self.progress.applied().next())).await;
         let Ok(Ok((requests, mut stream))) = opened else {
-            self.calls.leave(member);
+            self.client.fail_over(member);
             return WatchEnd::Resumable;
         };
         // While an awaited revision is missing: the start of the wait, and the time of the next progress request.
         let mut behind: Option<(Instant, Instant)> = None;
-        let mut gate = Gate::default();
+        let mut gate = RevisionQueue::default();
         loop {
             if self.progress.is_behind(gate.newest()) {
                 let now = Instant::now();
@@ -171,13 +175,13 @@ impl Shared {
             let ask_at = behind.map(|(_, ask_at)| ask_at);
             let message = tokio::select! {
                 message = stream.message() => message,
-                () = self.asked.notified(), if behind.is_none() => continue,
+                () = self.progress_requested.notified(), if behind.is_none() => continue,
                 () = sleep_until(ask_at.unwrap_or_else(Instant::now)), if ask_at.is_some() => {
                     let since = behind.map_or_else(Instant::now, |(since, _)| since);
                     // If other calls have failed over, this member does not respond.
-                    if since.elapsed() > *stuck || self.calls.current().0 != member {
+                    if since.elapsed() > *stuck || self.client.current().0 != member {
                         *stuck = (*stuck * 2).min(STALL_TIMEOUT_MAX);
-                        self.calls.leave(member);
+                        self.client.fail_over(member);
                         return WatchEnd::Resumable;
                     }
                     let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
@@ -191,17 +195,17 @@ impl Shared {
                     if message.compact_revision > 0 {
                         return WatchEnd::Lost("etcd was compacted while this master could not reach it".into());
                     }
-                    self.calls.leave(member);
+                    self.client.fail_over(member);
                     return WatchEnd::Resumable;
                 }
                 Ok(Some(message)) => {
-                    self.take(message, &mut gate);
-                    while let Some((revision, events)) = gate.take(self.is_barred()) {
+                    self.queue_revisions(message, &mut gate);
+                    while let Some((revision, events)) = gate.take(self.has_foreign_read_lease()) {
                         self.apply(revision, events);
                     }
                 }
                 Ok(None) | Err(_) => {
-                    self.calls.leave(member);
+                    self.client.fail_over(member);
                     return WatchEnd::Resumable;
                 }
             }
@@ -214,7 +218,7 @@ impl Shared {
         let key = last.as_ref().map_or_else(|| self.layout.cluster(), |(key, _)| key.clone());
         let request = RangeRequest { key: key.clone(), keys_only: true, ..RangeRequest::default() };
         // If nobody responds, there is nothing to compare yet.
-        let Ok(answer) = self.calls.range(STALL_TIMEOUT, request.clone()).await else { return Ok(()) };
+        let Ok(answer) = self.client.range(STALL_TIMEOUT, request.clone()).await else { return Ok(()) };
         let restored = || "etcd was restored from a backup, and has lost newer changes".to_owned();
         if revision_of(answer.header.as_ref()) < applied {
             return Err(restored());
@@ -224,7 +228,7 @@ impl Shared {
         }
         let Some((_, revision)) = last else { return Ok(()) };
         let earlier = RangeRequest { revision: revision.0.cast_signed(), ..request };
-        match self.calls.range(STALL_TIMEOUT, earlier).await {
+        match self.client.range(STALL_TIMEOUT, earlier).await {
             Ok(answer) => {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
                 if found == revision.0.cast_signed() { Ok(()) } else { Err(restored()) }
@@ -235,7 +239,7 @@ impl Shared {
     }
 
     /// Splits a message of the watch into revisions, and queues them. etcd sends whole revisions, in order.
-    fn take(&self, message: WatchResponse, gate: &mut Gate<Vec<Event>>) {
+    fn queue_revisions(&self, message: WatchResponse, gate: &mut RevisionQueue<Vec<Event>>) {
         if message.events.is_empty() {
             // The watch's first response has the current revision, although the events up to it are still to come.
             if !message.created {
@@ -244,7 +248,7 @@ impl Shared {
             return;
         }
         let of = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        let sole = self.layout.sole();
+        let sole = self.layout.sole_key();
         let deletes = |event: &Event| {
             event.r#type() == EventType::Delete && event.kv.as_ref().is_some_and(|kv| kv.key[..] == sole[..])
         };
@@ -264,22 +268,22 @@ impl Shared {
         if revision <= self.progress.applied() {
             return;
         }
-        let mut spaces: [Vec<Followed>; 2] = Default::default();
+        let mut spaces: [Vec<MirroredChange>; 2] = Default::default();
         for event in events {
             let deleted = event.r#type() == EventType::Delete;
             let Some(kv) = event.kv else { continue };
-            let place = self.layout.place(&kv.key);
+            let place = self.layout.classify(&kv.key);
             if !deleted {
                 self.set_last_change(&kv.key, revision);
             }
-            let record = (!deleted).then(|| record(kv));
+            let record = (!deleted).then(|| to_record(kv));
             match place {
-                Place::Record(space, key) => spaces[usize::from(space.number())].push((key, record)),
-                place => self.note(place, record),
+                KeyKind::Record(space, key) => spaces[usize::from(space.number())].push((key, record)),
+                place => self.record_change(place, record),
             }
         }
         for (space, changed) in KeySpace::ALL.into_iter().zip(spaces) {
-            self.machine.follow(space, revision, changed);
+            self.machine.mirror_revision(space, revision, changed);
         }
         self.progress.advance(revision);
     }

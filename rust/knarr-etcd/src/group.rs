@@ -27,15 +27,15 @@ pub struct Group {
     /// This master's lease, 0 if it has none.
     pub lease: i64,
     /// This master stops, and must not register again.
-    pub stops: bool,
-    pub sole: Sole,
+    pub is_stopping: bool,
+    pub read_lease: ReadLease,
     /// Whether etcd responds.
     pub serves: bool,
 }
 
 /// What a master knows of the key `sole`, whose owner may read from memory.
 #[derive(Debug, Default)]
-pub struct Sole {
+pub struct ReadLease {
     /// The lease of its owner, and the revision in which it was created.
     pub owner: Option<(i64, Revision)>,
     /// The creation revision of the key that this master has begun to delete.
@@ -46,7 +46,7 @@ pub struct Sole {
 
 /// A write of the key `sole`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum ReadLeaseStep {
     Create,
     /// Deletes the key that was created in this revision.
     Delete(Revision),
@@ -89,23 +89,23 @@ impl Group {
 
     /// Until when this master, whose name is `name`, may read from memory.
     pub fn reads_until(&self, name: &str) -> Instant {
-        let owns = |(lease, created)| lease == self.lease && created != self.sole.released;
-        if self.sole.owner.is_some_and(owns) && self.is_alone(name) { self.sole.until } else { Instant(0) }
+        let owns = |(lease, created)| lease == self.lease && created != self.read_lease.released;
+        if self.read_lease.owner.is_some_and(owns) && self.is_alone(name) { self.read_lease.until } else { Instant(0) }
     }
 
     /// Whether another master, or this one's previous process, may read from memory.
-    pub fn is_barred(&self) -> bool {
-        self.sole.owner.is_some_and(|(lease, _)| lease != self.lease)
+    pub fn has_foreign_read_lease(&self) -> bool {
+        self.read_lease.owner.is_some_and(|(lease, _)| lease != self.lease)
     }
 
     /// The write of the key `sole` that is due. If it is a deletion, this master stops reading from memory.
-    pub fn settle(&mut self, name: &str) -> Option<Step> {
+    pub fn next_read_lease_step(&mut self, name: &str) -> Option<ReadLeaseStep> {
         let alone = self.is_alone(name);
-        match self.sole.owner {
-            None if alone && self.lease != 0 => Some(Step::Create),
-            Some((lease, created)) if lease == self.lease && (!alone || created == self.sole.released) => {
-                self.sole.released = created;
-                Some(Step::Delete(created))
+        match self.read_lease.owner {
+            None if alone && self.lease != 0 => Some(ReadLeaseStep::Create),
+            Some((lease, created)) if lease == self.lease && (!alone || created == self.read_lease.released) => {
+                self.read_lease.released = created;
+                Some(ReadLeaseStep::Delete(created))
             }
             _ => None,
         }

@@ -5,17 +5,17 @@ use tokio::sync::{Mutex, MutexGuard};
 
 const LOCKS: usize = 256;
 
-pub struct Turns([Mutex<()>; LOCKS]);
+pub struct KeyLocks([Mutex<()>; LOCKS]);
 
-impl Default for Turns {
+impl Default for KeyLocks {
     fn default() -> Self {
         Self(std::array::from_fn(|_| Mutex::new(())))
     }
 }
 
-impl Turns {
+impl KeyLocks {
     /// Locks all of `keys` until the result is dropped.
-    pub async fn of(&self, keys: &[&Bytes]) -> Vec<MutexGuard<'_, ()>> {
+    pub async fn lock(&self, keys: &[&Bytes]) -> Vec<MutexGuard<'_, ()>> {
         let hash =
             |key: &&Bytes| key.iter().fold(0usize, |hash, byte| hash.wrapping_mul(31).wrapping_add((*byte).into()));
         let mut locks: Vec<usize> = keys.iter().map(|key| hash(key) % LOCKS).collect();

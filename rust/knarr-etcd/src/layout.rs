@@ -25,7 +25,7 @@ pub struct Layout {
 
 /// What a key in etcd is.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum KeyKind {
     Record(KeySpace, Bytes),
     Leader,
     Sole,
@@ -79,7 +79,7 @@ impl Layout {
     }
 
     /// Written only to create revisions; see `copy.rs`.
-    pub fn copying(&self) -> Bytes {
+    pub fn filler_key(&self) -> Bytes {
         self.join("/copy", b"")
     }
 
@@ -87,7 +87,7 @@ impl Layout {
         self.join("/leader", b"")
     }
 
-    pub fn sole(&self) -> Bytes {
+    pub fn sole_key(&self) -> Bytes {
         self.join("/sole", b"")
     }
 
@@ -110,13 +110,13 @@ impl Layout {
     }
 
     /// The key to write when a key (or, with `ranged`, any number of keys) is deleted.
-    pub fn deletion(&self, space: KeySpace, key: &[u8], ranged: bool) -> Bytes {
+    pub fn deletion_marker(&self, space: KeySpace, key: &[u8], ranged: bool) -> Bytes {
         self.folder_marker(space, if ranged { b"" } else { parent(key) })
     }
 
     /// The markers that record deletions in a range: a range of markers, and the one for ranged deletions. Unless the
     /// range is exactly one folder, they also record deletions outside it.
-    pub fn deletions(&self, space: KeySpace, from: &[u8], to: &[u8]) -> ((Bytes, Bytes), Bytes) {
+    pub fn deletion_markers(&self, space: KeySpace, from: &[u8], to: &[u8]) -> ((Bytes, Bytes), Bytes) {
         let single = self.folder_marker(space, b"");
         if from.ends_with(b"/") && to == prefix_end(from) {
             return ((self.folder_marker(space, from), self.folder_marker(space, to)), single);
@@ -124,20 +124,20 @@ impl Layout {
         ((single.clone(), prefix_end(&single)), single)
     }
 
-    pub fn place(&self, key: &[u8]) -> Place {
-        let Some(rest) = key.strip_prefix(self.prefix.as_bytes()) else { return Place::Other };
+    pub fn classify(&self, key: &[u8]) -> KeyKind {
+        let Some(rest) = key.strip_prefix(self.prefix.as_bytes()) else { return KeyKind::Other };
         for space in KeySpace::ALL {
             if let Some(key) = rest.strip_prefix(folder(space).as_bytes()) {
-                return Place::Record(space, Bytes::copy_from_slice(key));
+                return KeyKind::Record(space, Bytes::copy_from_slice(key));
             }
         }
         match rest {
-            b"/leader" => Place::Leader,
-            b"/sole" => Place::Sole,
-            b"/cluster" => Place::Cluster,
+            b"/leader" => KeyKind::Leader,
+            b"/sole" => KeyKind::Sole,
+            b"/cluster" => KeyKind::Cluster,
             _ => match rest.strip_prefix(b"/masters/").map(std::str::from_utf8) {
-                Some(Ok(name)) => Place::Master(name.to_owned()),
-                _ => Place::Other,
+                Some(Ok(name)) => KeyKind::Master(name.to_owned()),
+                _ => KeyKind::Other,
             },
         }
     }
@@ -152,21 +152,21 @@ mod tests {
         let layout = Layout::new("/knarr");
         for space in KeySpace::ALL {
             let key = Bytes::from_static(b"core/pods/default/a");
-            assert_eq!(layout.place(&layout.key(space, &key)), Place::Record(space, key));
+            assert_eq!(layout.classify(&layout.key(space, &key)), KeyKind::Record(space, key));
         }
-        assert_eq!(layout.place(&layout.leader()), Place::Leader);
-        assert_eq!(layout.place(&layout.sole()), Place::Sole);
-        assert_eq!(layout.place(&layout.cluster()), Place::Cluster);
-        assert_eq!(layout.place(&layout.master("a")), Place::Master("a".into()));
-        assert_eq!(layout.place(b"/registry/pods/default/a"), Place::Other);
+        assert_eq!(layout.classify(&layout.leader()), KeyKind::Leader);
+        assert_eq!(layout.classify(&layout.sole_key()), KeyKind::Sole);
+        assert_eq!(layout.classify(&layout.cluster()), KeyKind::Cluster);
+        assert_eq!(layout.classify(&layout.master("a")), KeyKind::Master("a".into()));
+        assert_eq!(layout.classify(b"/registry/pods/default/a"), KeyKind::Other);
     }
 
     #[test]
     fn a_deletion_is_found_by_the_folders_around_it() {
         let layout = Layout::new("/knarr");
         let marks = |from: &[u8], to: &[u8], key: &[u8], ranged: bool| {
-            let ((first, end), single) = layout.deletions(KeySpace::Cluster, from, to);
-            let written = layout.deletion(KeySpace::Cluster, key, ranged);
+            let ((first, end), single) = layout.deletion_markers(KeySpace::Cluster, from, to);
+            let written = layout.deletion_marker(KeySpace::Cluster, key, ranged);
             (first <= written && written < end) || written == single
         };
         assert!(marks(b"core/pods/a/", b"core/pods/a0", b"core/pods/a/x", false));

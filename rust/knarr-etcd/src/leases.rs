@@ -12,7 +12,7 @@ use crate::api::{
     LeaseTimeToLiveRequest,
 };
 use crate::client::{Failure, revision_of};
-use crate::layout::Place;
+use crate::layout::KeyKind;
 use crate::shared::Shared;
 
 /// How long a lease call may take, including retries at other members.
@@ -38,16 +38,16 @@ impl Shared {
         }
         let request = LeaseGrantRequest { ttl: seconds, id };
         let call = |channel: Channel| async move { Client::new(channel).lease_grant(request).await };
-        self.calls.write(call).await.map(|_| ()).map_err(|failure| lease_error(lease, failure))
+        self.client.write(call).await.map(|_| ()).map_err(|failure| lease_error(lease, failure))
     }
 
     pub async fn lease_revoke(&self, lease: u64) -> Result<(), StoreError> {
         let request = LeaseRevokeRequest { id: lease.cast_signed() };
         let call = |channel: Channel| async move { Client::new(channel).lease_revoke(request).await };
-        let answer = self.calls.write(call).await.map_err(|failure| lease_error(lease, failure))?;
+        let answer = self.client.write(call).await.map_err(|failure| lease_error(lease, failure))?;
         let revision = revision_of(answer.get_ref().header.as_ref());
-        self.wanted(revision);
-        if self.progress.reach(revision).await { Ok(()) } else { Err(StoreError::Closed) }
+        self.request_progress(revision);
+        if self.progress.wait_for(revision).await { Ok(()) } else { Err(StoreError::Closed) }
     }
 
     pub async fn lease_keep_alive(&self, lease: u64) -> Result<i64, StoreError> {
@@ -60,7 +60,7 @@ impl Shared {
             let once = tokio_stream::once(request);
             Client::new(channel).lease_keep_alive(once).await?.into_inner().message().await
         };
-        let answer = self.calls.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?;
+        let answer = self.client.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?;
         match answer {
             Some(answer) if answer.ttl > 0 => Ok(answer),
             _ => Err(StoreError::LeaseNotFound { lease }),
@@ -72,12 +72,12 @@ impl Shared {
         let request = LeaseTimeToLiveRequest { id: lease.cast_signed(), keys: true };
         let call = |channel: Channel| async move { Client::new(channel).lease_time_to_live(request).await };
         let answer =
-            self.calls.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?.into_inner();
+            self.client.read(RESPONSE_TIMEOUT, call).await.map_err(|failure| lease_error(lease, failure))?.into_inner();
         if answer.ttl < 0 {
             return Err(StoreError::LeaseNotFound { lease });
         }
         let own = |key: Vec<u8>| -> Option<(KeySpace, Bytes)> {
-            if let Place::Record(space, key) = self.layout.place(&key) { Some((space, key)) } else { None }
+            if let KeyKind::Record(space, key) = self.layout.classify(&key) { Some((space, key)) } else { None }
         };
         let keys = answer.keys.into_iter().filter_map(own).collect();
         Ok((Lease { seconds: answer.granted_ttl, keys }, answer.ttl.cast_unsigned()))

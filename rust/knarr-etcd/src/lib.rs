@@ -35,7 +35,7 @@ mod tls;
 mod txn;
 
 pub use connect::Options;
-pub use copy::{Copied, CopyError, copy, difference};
+pub use copy::{CopyError, CopyReport, copy, first_difference};
 pub use error::ConnectError;
 pub use group::Master;
 pub use members::Member;

@@ -14,7 +14,7 @@ use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Compare, PutRequest, RequestOp, TxnRequest};
 use crate::client::Failure;
-use crate::preflight::marker;
+use crate::preflight::encode_marker;
 use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -28,13 +28,13 @@ impl Shared {
         let mut samples: VecDeque<(Instant, Revision)> = VecDeque::new();
         let mut compacted = Instant::now();
         let mut maintained = Instant::now();
-        let mut logged_member = Some(self.calls.current().0);
+        let mut logged_member = Some(self.client.current().0);
         while self.is_open() {
             let settled = self.progress.applied();
             sleep(CHECK_INTERVAL).await;
             let serves = self.barrier().await.is_ok() && self.is_open();
             self.group.lock().serves = serves;
-            self.show();
+            self.publish_status();
             self.log_connection(&mut logged_member, serves);
             if self.is_history_full() {
                 let shared = Arc::clone(&self);
@@ -59,7 +59,7 @@ impl Shared {
             // Like kube-apiserver, the leader keeps etcd's database small, whoever else uses it.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
                 // If etcd does not respond, the next compaction makes up for this one.
-                if let Err(Failure::Refused(status)) = self.calls.compact(COMPACT_TIMEOUT, revision).await {
+                if let Err(Failure::Refused(status)) = self.client.compact(COMPACT_TIMEOUT, revision).await {
                     let hint = "give knarr's user the role root, or start etcd with --auto-compaction-retention";
                     warn!(error = status.message(), hint, "etcd rejected a compaction, so its database keeps growing");
                 }
@@ -70,8 +70,8 @@ impl Shared {
 
     /// Logs the start and end of an outage, and a failover. `logged` is the member in use, or None during an outage.
     fn log_connection(&self, logged: &mut Option<usize>, serves: bool) {
-        let member = self.calls.current().0;
-        let address = &self.calls.members()[member].0;
+        let member = self.client.current().0;
+        let address = &self.client.members()[member].0;
         match std::mem::replace(logged, serves.then_some(member)) {
             Some(_) if !serves && self.is_open() => warn!(address, "cannot read from etcd"),
             Some(before) if serves && before != member => info!(address, "switched to another member of etcd"),
@@ -117,7 +117,7 @@ impl Shared {
     pub async fn compact(&self, space: KeySpace, revision: Revision) -> Result<(), StoreError> {
         let revision = revision.min(self.machine.revision(space));
         self.machine.compact(space, revision);
-        self.calls.compact(COMPACT_TIMEOUT, revision).await.map_err(StoreError::from)
+        self.client.compact(COMPACT_TIMEOUT, revision).await.map_err(StoreError::from)
     }
 
     /// Raises the feature level once every running master supports a higher one.
@@ -136,9 +136,9 @@ impl Shared {
             target_union: Some(TargetUnion::CreateRevision(term.cast_signed())),
             ..Compare::default()
         };
-        let value = marker(&self.options.cluster, supported);
+        let value = encode_marker(&self.options.cluster, supported);
         let put = PutRequest { key: self.layout.cluster(), value, lease: 0 };
         let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
-        let _ = self.calls.txn(TxnRequest { compare: vec![leads], success, failure: Vec::new() }).await;
+        let _ = self.client.txn(TxnRequest { compare: vec![leads], success, failure: Vec::new() }).await;
     }
 }

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 use tonic::transport::Channel;
 
 use crate::api::{Client, StatusRequest};
-use crate::client::{Calls, is_denied, led};
+use crate::client::{FailoverClient, is_denied, require_leader};
 
 /// A member that needs longer is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ pub struct Member {
 }
 
 /// Asks all members at once.
-pub async fn list(calls: &Calls) -> Vec<Member> {
+pub async fn list(calls: &FailoverClient) -> Vec<Member> {
     let asked: Vec<_> = calls
         .members()
         .iter()
@@ -60,7 +60,7 @@ async fn fetch_status(address: String, channel: Channel) -> Member {
         }
         Ok(Err(status)) if is_denied(&status) => {
             // A member checks that it has a leader before it checks the user.
-            let again = timeout(RESPONSE_TIMEOUT, client.status(led(StatusRequest {}))).await;
+            let again = timeout(RESPONSE_TIMEOUT, client.status(require_leader(StatusRequest {}))).await;
             let healthy = matches!(again, Ok(Err(status)) if is_denied(&status));
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();
             Member { address, healthy, problem, ..Member::default() }

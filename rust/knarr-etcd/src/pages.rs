@@ -8,7 +8,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use crate::api::{Client, RangeRequest, RangeResponse};
-use crate::client::{Calls, Failure, led};
+use crate::client::{FailoverClient, Failure, require_leader};
 
 /// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
 const KEYS_MAX: i64 = 5_000;
@@ -17,22 +17,22 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 /// The size and timeout of the next page.
-pub struct Pages {
+pub struct Pager {
     keys: i64,
     timeout: Duration,
 }
 
-impl Pages {
+impl Pager {
     pub fn new() -> Self {
         Self { keys: KEYS_MAX, timeout: TIMEOUT_MIN }
     }
 
     /// Reads the first keys of a range. Errors: etcd rejects the request, or not even one key arrives in time.
-    pub async fn read(&mut self, calls: &Calls, range: RangeRequest) -> Result<RangeResponse, Failure> {
+    pub async fn read(&mut self, calls: &FailoverClient, range: RangeRequest) -> Result<RangeResponse, Failure> {
         loop {
             let (started, limit) = (Instant::now(), self.keys);
             let call = |channel: Channel| {
-                let request = led(RangeRequest { limit, ..range.clone() });
+                let request = require_leader(RangeRequest { limit, ..range.clone() });
                 async move { Ok(Client::new(channel).range(request).await?.into_inner()) }
             };
             match calls.read_within(self.timeout, self.timeout, call).await {

@@ -10,9 +10,9 @@ use tonic::Status;
 use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Client, Compare, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest};
-use crate::client::{Calls, Failure, is_denied};
+use crate::client::{FailoverClient, Failure, is_denied};
 use crate::connect::Options;
-use crate::error::{ConnectError, innermost};
+use crate::error::{ConnectError, root_cause};
 use crate::layout::Layout;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -22,7 +22,7 @@ const VERSION_MIN: (u32, u32, u32) = (3, 5, 13);
 const KUBERNETES_DIRECTORIES: [&str; 3] = ["/namespaces/", "/ranges/", "/apiregistration.k8s.io/"];
 
 /// The marker of a cluster: its id and feature level.
-pub fn marker(cluster: &str, level: u32) -> Bytes {
+pub fn encode_marker(cluster: &str, level: u32) -> Bytes {
     format!("{cluster} {level}").into()
 }
 
@@ -41,7 +41,7 @@ fn parse_version(text: &str) -> (u32, u32, u32) {
 
 fn status_to_error(address: &str, status: &Status) -> ConnectError {
     let address = address.to_owned();
-    let cause = innermost(status);
+    let cause = root_cause(status);
     if let Some(TlsError::InvalidCertificate(why)) = tls_error(status) {
         let why = match why {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
@@ -54,7 +54,7 @@ fn status_to_error(address: &str, status: &Status) -> ConnectError {
     if cause.is::<Status>() {
         return ConnectError::Refused { address, why: status.message().to_owned() };
     }
-    ConnectError::Unanswered { address, why: cause.to_string() }
+    ConnectError::Unreachable { address, why: cause.to_string() }
 }
 
 /// The TLS error in a chain. It is often inside an I/O error, which does not name it as its source.
@@ -72,7 +72,7 @@ fn tls_error(status: &Status) -> Option<&TlsError> {
 
 /// Checks that at least one member responds, and that no responding member is too old. If none responds, it returns the
 /// first member's error.
-async fn check_members(calls: &Calls) -> Result<(), ConnectError> {
+async fn check_members(calls: &FailoverClient) -> Result<(), ConnectError> {
     let mut first = None;
     let mut answered = false;
     for (at, (address, channel)) in calls.members().iter().enumerate() {
@@ -88,10 +88,10 @@ async fn check_members(calls: &Calls) -> Result<(), ConnectError> {
             failed => {
                 let error = match failed {
                     Ok(Err(status)) => status_to_error(address, &status),
-                    _ => ConnectError::Unanswered { address: address.clone(), why: "it does not respond".into() },
+                    _ => ConnectError::Unreachable { address: address.clone(), why: "it does not respond".into() },
                 };
                 first.get_or_insert(error);
-                calls.leave(at);
+                calls.fail_over(at);
                 continue;
             }
         };
@@ -108,12 +108,13 @@ async fn check_members(calls: &Calls) -> Result<(), ConnectError> {
 
 /// Checks etcd and the keys under the prefix, without writing anything. An empty `cluster` is one that does not exist
 /// yet. Returns whether the prefix is already this cluster's.
-pub async fn inspect(calls: &Calls, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
+pub async fn inspect(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
     check_members(calls).await?;
     let prefix = || options.prefix.clone();
     let read = async |key: Bytes, range_end: Bytes| {
         let request = RangeRequest { key, range_end, limit: 1, ..RangeRequest::default() };
-        let answer = calls.range(RESPONSE_TIMEOUT, request).await.map_err(|failure| failed(calls, failure))?;
+        let answer =
+            calls.range(RESPONSE_TIMEOUT, request).await.map_err(|failure| to_connect_error(calls, failure))?;
         Ok::<_, ConnectError>(answer.kvs.into_iter().next())
     };
     if let Some(found) = read(layout.cluster(), Bytes::new()).await? {
@@ -136,13 +137,13 @@ pub async fn inspect(calls: &Calls, layout: &Layout, options: &Options) -> Resul
     let (from, to) = layout.all();
     match read(from, to).await? {
         Some(_) => Err(ConnectError::Foreign { prefix: prefix() }),
-        None if options.known => Err(ConnectError::Missing { prefix: prefix() }),
+        None if options.must_exist => Err(ConnectError::Missing { prefix: prefix() }),
         None => Ok(false),
     }
 }
 
 /// Marks the prefix as this cluster's.
-pub async fn claim(calls: &Calls, layout: &Layout, options: &Options) -> Result<(), ConnectError> {
+pub async fn claim(calls: &FailoverClient, layout: &Layout, options: &Options) -> Result<(), ConnectError> {
     let key = layout.cluster();
     let absent = Compare {
         target: CompareTarget::Create.into(),
@@ -150,7 +151,7 @@ pub async fn claim(calls: &Calls, layout: &Layout, options: &Options) -> Result<
         target_union: Some(TargetUnion::CreateRevision(0)),
         ..Compare::default()
     };
-    let put = PutRequest { key, value: marker(&options.cluster, options.level), lease: 0 };
+    let put = PutRequest { key, value: encode_marker(&options.cluster, options.level), lease: 0 };
     let request = TxnRequest {
         compare: vec![absent],
         success: vec![RequestOp { request: Some(Request::RequestPut(put)) }],
@@ -162,18 +163,18 @@ pub async fn claim(calls: &Calls, layout: &Layout, options: &Options) -> Result<
             if inspect(calls, layout, options).await? {
                 return Ok(());
             }
-            Err(failed(calls, Failure::Unknown))
+            Err(to_connect_error(calls, Failure::Unknown))
         }
-        Err(failure) => Err(failed(calls, failure)),
+        Err(failure) => Err(to_connect_error(calls, failure)),
     }
 }
 
 /// The error for the user after a call has failed.
-pub fn failed(calls: &Calls, failure: Failure) -> ConnectError {
+pub fn to_connect_error(calls: &FailoverClient, failure: Failure) -> ConnectError {
     let address = calls.members()[calls.current().0].0.clone();
     match failure {
         Failure::Refused(status) => ConnectError::Refused { address, why: status.message().to_owned() },
-        _ => ConnectError::Unanswered { address, why: "it has no leader, or is overloaded".into() },
+        _ => ConnectError::Unreachable { address, why: "it has no leader, or is overloaded".into() },
     }
 }
 
@@ -194,7 +195,7 @@ mod tests {
 
     #[test]
     fn a_marker_is_read_as_it_was_written() {
-        assert_eq!(read_marker(&marker("0a1b", 3)), ("0a1b".into(), 3));
+        assert_eq!(read_marker(&encode_marker("0a1b", 3)), ("0a1b".into(), 3));
         assert_eq!(read_marker(b"0a1b"), ("0a1b".into(), 0));
     }
 }

@@ -41,7 +41,7 @@ impl Progress {
     }
 
     /// Waits for `revision`. False: the store was closed before.
-    pub async fn reach(&self, revision: Revision) -> bool {
+    pub async fn wait_for(&self, revision: Revision) -> bool {
         let answer = {
             let mut state = self.state.lock();
             if state.applied >= revision || state.closed {
@@ -57,7 +57,7 @@ impl Progress {
     }
 
     /// Records that etcd has `revision`. Returns whether the state in memory lags behind etcd.
-    pub fn want(&self, revision: Revision) -> bool {
+    pub fn raise_target(&self, revision: Revision) -> bool {
         let mut state = self.state.lock();
         state.wanted = state.wanted.max(revision);
         state.wanted > state.applied
@@ -85,15 +85,15 @@ mod tests {
     async fn each_waiter_is_woken_by_its_revision() {
         let progress = Progress::default();
         progress.advance(Revision(5));
-        assert!(progress.reach(Revision(5)).await);
-        let (six, eight) = (progress.reach(Revision(6)), progress.reach(Revision(8)));
+        assert!(progress.wait_for(Revision(5)).await);
+        let (six, eight) = (progress.wait_for(Revision(6)), progress.wait_for(Revision(8)));
         let advance = async {
-            assert!(progress.want(Revision(8)) && progress.is_behind(Revision(7)));
+            assert!(progress.raise_target(Revision(8)) && progress.is_behind(Revision(7)));
             progress.advance(Revision(7));
             assert_eq!(progress.state.lock().waiting.len(), 1);
             progress.close();
         };
         assert_eq!(tokio::join!(six, eight, advance), (true, false, ()));
-        assert!(!progress.reach(Revision(9)).await, "it is closed");
+        assert!(!progress.wait_for(Revision(9)).await, "it is closed");
     }
 }

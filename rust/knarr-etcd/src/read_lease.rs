@@ -27,7 +27,7 @@ use crate::api::compare::{CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest};
 use crate::client::revision_of;
-use crate::group::Step;
+use crate::group::ReadLeaseStep;
 use crate::shared::Shared;
 
 #[cfg(test)]
@@ -35,24 +35,24 @@ mod simulation;
 
 /// How long a lease of three seconds is trusted after its renewal was sent. The remaining second allows for clock
 /// drift.
-const CERTAIN: Duration = Duration::from_secs(2);
+const LEASE_VALIDITY: Duration = Duration::from_secs(2);
 /// How long etcd may need to confirm a renewal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Revisions that etcd has reported, in order, until they may be applied.
-pub struct Gate<T> {
+pub struct RevisionQueue<T> {
     waiting: VecDeque<(Revision, T, bool)>,
     /// How many of them delete the key.
     deletions: usize,
 }
 
-impl<T> Default for Gate<T> {
+impl<T> Default for RevisionQueue<T> {
     fn default() -> Self {
         Self { waiting: VecDeque::new(), deletions: 0 }
     }
 }
 
-impl<T> Gate<T> {
+impl<T> RevisionQueue<T> {
     /// `deletes`: the revision deletes the key.
     pub fn push(&mut self, revision: Revision, changes: T, deletes: bool) {
         self.deletions += usize::from(deletes);
@@ -77,20 +77,20 @@ impl<T> Gate<T> {
 
 impl Shared {
     /// Creates or deletes the key, if that is due.
-    pub async fn settle_sole(&self) {
+    pub async fn reconcile_read_lease(&self) {
         let (step, lease) = {
             let mut group = self.group.lock();
-            (group.settle(&self.options.name), group.lease)
+            (group.next_read_lease_step(&self.options.name), group.lease)
         };
         let Some(step) = step else { return };
-        self.show(); // before the key is deleted
-        let key = self.layout.sole();
+        self.publish_status(); // before the key is deleted
+        let key = self.layout.sole_key();
         let (created, request) = match step {
-            Step::Create => {
+            ReadLeaseStep::Create => {
                 let value = Bytes::copy_from_slice(self.options.name.as_bytes());
                 (Revision(0), Request::RequestPut(PutRequest { key: key.clone(), value, lease }))
             }
-            Step::Delete(created) => {
+            ReadLeaseStep::Delete(created) => {
                 let request = DeleteRangeRequest { key: key.clone(), range_end: Bytes::new() };
                 (created, Request::RequestDeleteRange(request))
             }
@@ -103,26 +103,26 @@ impl Shared {
         };
         let success = vec![RequestOp { request: Some(request) }];
         // The watch reports the result. If there is none, this is done again with the next renewal.
-        let _ = self.calls.txn(TxnRequest { compare: vec![unchanged], success, failure: Vec::new() }).await;
+        let _ = self.client.txn(TxnRequest { compare: vec![unchanged], success, failure: Vec::new() }).await;
     }
 
     /// Renews this master's lease, and with it the right to read from memory.
     pub async fn renew(&self, lease: i64) -> Result<(), StoreError> {
         let sent = self.options.clock.now();
         let answer = self.keep_alive(lease.cast_unsigned()).await?;
-        if self.group.lock().sole.owner.is_none_or(|(owner, _)| owner != lease) {
+        if self.group.lock().read_lease.owner.is_none_or(|(owner, _)| owner != lease) {
             return Ok(());
         }
         // A member that no longer leads etcd, but does not know it yet, renews leases without effect. It cannot respond
         // to this read, and the other members are in a later term.
-        let request = RangeRequest { key: self.layout.sole(), count_only: true, ..RangeRequest::default() };
-        if let Ok(read) = self.calls.range(RESPONSE_TIMEOUT, request).await {
+        let request = RangeRequest { key: self.layout.sole_key(), count_only: true, ..RangeRequest::default() };
+        if let Ok(read) = self.client.range(RESPONSE_TIMEOUT, request).await {
             let term = |header: Option<&ResponseHeader>| header.map(|header| header.raft_term);
             if term(read.header.as_ref()) == term(answer.header.as_ref()) {
-                self.stand(|group| group.sole.until = sent + CERTAIN);
+                self.update_group(|group| group.read_lease.until = sent + LEASE_VALIDITY);
             }
             // This detects a stuck watch, which would hide other masters.
-            self.wanted(revision_of(read.header.as_ref()));
+            self.request_progress(revision_of(read.header.as_ref()));
         }
         Ok(())
     }

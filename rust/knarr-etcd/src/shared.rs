@@ -13,11 +13,11 @@ use tokio::time::timeout;
 use tracing::info;
 
 use crate::api::RangeRequest;
-use crate::client::{Calls, revision_of};
+use crate::client::{FailoverClient, revision_of};
 use crate::connect::Options;
 use crate::group::Group;
-use crate::key_locks::Turns;
-use crate::layout::{Layout, Place};
+use crate::key_locks::KeyLocks;
+use crate::layout::{KeyKind, Layout};
 use crate::preflight::read_marker;
 use crate::progress::Progress;
 
@@ -27,18 +27,18 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) struct Shared {
     pub options: Options,
     pub layout: Layout,
-    pub calls: Calls,
+    pub client: FailoverClient,
     pub machine: Machine,
     pub progress: Progress,
     /// Somebody waits for a revision that the watch may not report by itself.
-    pub asked: Notify,
-    pub counters: Turns,
+    pub progress_requested: Notify,
+    pub counters: KeyLocks,
     pub group: Mutex<Group>,
     /// The leader, the masters or the owner of the key `sole` have changed.
-    pub regrouped: Notify,
+    pub group_changed: Notify,
     pub standing: watch::Sender<Standing>,
     pub writes: AtomicU64,
-    pub questions: AtomicU64,
+    pub revision_requests: AtomicU64,
     pub history_bytes_max: AtomicUsize,
     /// Until when reads need not ask etcd, in nanoseconds of the clock.
     reads_until: AtomicU64,
@@ -59,36 +59,36 @@ struct Reads {
     waiting: Vec<oneshot::Sender<Result<Revision, StoreError>>>,
 }
 
-fn log_change(key: &Place, record: Option<&Record>) {
+fn log_change(key: &KeyKind, record: Option<&Record>) {
     match (key, record) {
-        (Place::Leader, Some(record)) => {
+        (KeyKind::Leader, Some(record)) => {
             info!(node = %String::from_utf8_lossy(&record.value), term = record.create_revision.0, "leader elected");
         }
-        (Place::Leader, None) => info!("leader lost"),
-        (Place::Master(name), Some(record)) => {
+        (KeyKind::Leader, None) => info!("leader lost"),
+        (KeyKind::Master(name), Some(record)) => {
             info!(node = name, address = read_marker(&record.value).0, "master joined")
         }
-        (Place::Master(name), None) => info!(node = name, "master left"),
+        (KeyKind::Master(name), None) => info!(node = name, "master left"),
         _ => {}
     }
 }
 
 impl Shared {
-    pub fn new(options: Options, calls: Calls) -> Self {
+    pub fn new(options: Options, calls: FailoverClient) -> Self {
         let group = Group::default();
         Self {
             layout: Layout::new(&options.prefix),
-            calls,
+            client: calls,
             machine: Machine::new(),
             progress: Progress::default(),
-            asked: Notify::new(),
-            counters: Turns::default(),
+            progress_requested: Notify::new(),
+            counters: KeyLocks::default(),
             standing: watch::Sender::new(group.standing(&options.name)),
             group: Mutex::new(group),
-            regrouped: Notify::new(),
+            group_changed: Notify::new(),
             reads_until: AtomicU64::new(0),
             writes: AtomicU64::new(0),
-            questions: AtomicU64::new(0),
+            revision_requests: AtomicU64::new(0),
             history_bytes_max: AtomicUsize::new(options.history_bytes_max),
             open: AtomicBool::new(true),
             caught_up: AtomicBool::new(false),
@@ -107,7 +107,7 @@ impl Shared {
         self.etcd_id.load(Ordering::Relaxed)
     }
 
-    pub fn set_etcd(&self, id: u64) {
+    pub fn set_etcd_id(&self, id: u64) {
         self.etcd_id.store(id, Ordering::Relaxed);
     }
 
@@ -120,45 +120,45 @@ impl Shared {
     }
 
     /// Makes the watch catch up to `revision`, which etcd has and a caller will wait for.
-    pub fn wanted(&self, revision: Revision) {
-        if self.progress.want(revision) {
-            self.asked.notify_one();
+    pub fn request_progress(&self, revision: Revision) {
+        if self.progress.raise_target(revision) {
+            self.progress_requested.notify_one();
         }
     }
 
     /// Records a change of a key that is not an object.
-    pub fn note(&self, key: Place, record: Option<Record>) {
+    pub fn record_change(&self, key: KeyKind, record: Option<Record>) {
         if self.caught_up.load(Ordering::SeqCst) {
             log_change(&key, record.as_ref());
         }
         let mut group = self.group.lock();
         match (key, record) {
-            (Place::Leader, record) => {
+            (KeyKind::Leader, record) => {
                 group.leader = record.map(|record| {
                     let name = String::from_utf8_lossy(&record.value).into_owned();
                     (name, Term(record.create_revision.0))
                 });
             }
-            (Place::Sole, record) => {
-                group.sole.owner = record.map(|record| (record.lease.cast_signed(), record.create_revision));
+            (KeyKind::Sole, record) => {
+                group.read_lease.owner = record.map(|record| (record.lease.cast_signed(), record.create_revision));
             }
-            (Place::Master(name), Some(record)) => {
+            (KeyKind::Master(name), Some(record)) => {
                 let (address, level) = read_marker(&record.value);
                 group.masters.insert(name, (address, level));
             }
-            (Place::Master(name), None) => {
+            (KeyKind::Master(name), None) => {
                 group.masters.remove(&name);
             }
-            (Place::Cluster, Some(record)) => group.level = read_marker(&record.value).1,
+            (KeyKind::Cluster, Some(record)) => group.level = read_marker(&record.value).1,
             _ => return,
         }
         drop(group);
-        self.show();
-        self.regrouped.notify_one();
+        self.publish_status();
+        self.group_changed.notify_one();
     }
 
     /// Publishes this master's state.
-    pub fn show(&self) {
+    pub fn publish_status(&self) {
         let standing = {
             let group = self.group.lock();
             self.reads_until.store(group.reads_until(&self.options.name).0, Ordering::SeqCst);
@@ -177,8 +177,8 @@ impl Shared {
     }
 
     /// Whether another master may read from memory, so that this one must not be ahead of it.
-    pub fn is_barred(&self) -> bool {
-        self.group.lock().is_barred()
+    pub fn has_foreign_read_lease(&self) -> bool {
+        self.group.lock().has_foreign_read_lease()
     }
 
     pub fn term(&self) -> Term {
@@ -186,16 +186,16 @@ impl Shared {
     }
 
     /// Closes the store and notifies its owner, because the state in memory can no longer follow etcd.
-    pub fn lose(&self, why: &str) {
+    pub fn fail(&self, why: &str) {
         self.close();
-        (self.options.lost)(why);
+        (self.options.on_state_lost)(why);
     }
 
     pub fn close(&self) {
         self.open.store(false, Ordering::SeqCst);
         self.progress.close();
         self.group.lock().serves = false;
-        self.show();
+        self.publish_status();
     }
 
     /// Asks etcd for its revision, and waits until everything that was acknowledged before this call is applied here.
@@ -206,7 +206,7 @@ impl Shared {
             reads.waiting.push(reader);
             std::mem::replace(&mut reads.running, true)
         };
-        let reading = (!running).then(|| Arc::clone(self).read());
+        let reading = (!running).then(|| Arc::clone(self).serve_barriers());
         Box::pin(async move {
             if let Some(reading) = reading {
                 tokio::spawn(reading);
@@ -216,7 +216,7 @@ impl Shared {
     }
 
     /// Answers waiting readers until there are none: one read of etcd for all that wait at its start.
-    async fn read(self: Arc<Self>) {
+    async fn serve_barriers(self: Arc<Self>) {
         loop {
             let waiting = {
                 let mut reads = self.reads.lock();
@@ -227,8 +227,8 @@ impl Shared {
                 std::mem::take(&mut reads.waiting)
             };
             let request = RangeRequest { key: self.layout.cluster(), count_only: true, ..RangeRequest::default() };
-            self.questions.fetch_add(1, Ordering::Relaxed);
-            let revision = match self.calls.range(BARRIER_TIMEOUT, request).await {
+            self.revision_requests.fetch_add(1, Ordering::Relaxed);
+            let revision = match self.client.range(BARRIER_TIMEOUT, request).await {
                 Ok(answer) => revision_of(answer.header.as_ref()),
                 Err(failure) => {
                     let error = StoreError::from(failure);
@@ -236,10 +236,10 @@ impl Shared {
                     continue;
                 }
             };
-            self.wanted(revision);
+            self.request_progress(revision);
             let shared = Arc::clone(&self);
             let answer = async move {
-                let reached = timeout(BARRIER_TIMEOUT, shared.progress.reach(revision)).await;
+                let reached = timeout(BARRIER_TIMEOUT, shared.progress.wait_for(revision)).await;
                 let result = match reached {
                     Ok(true) => Ok(shared.machine.revision(KeySpace::Cluster)),
                     Ok(false) => Err(StoreError::Closed),

@@ -11,13 +11,13 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use crate::client::Calls;
+use crate::client::FailoverClient;
 use crate::connect::Options;
 use crate::error::ConnectError;
 use crate::group::Master;
 use crate::layout::Layout;
 use crate::members::{self, Member};
-use crate::preflight::{claim, failed, inspect};
+use crate::preflight::{claim, inspect, to_connect_error};
 use crate::shared::Shared;
 use crate::txn::transact;
 
@@ -33,7 +33,7 @@ pub struct Stats {
     /// Transactions since the start.
     pub writes: u64,
     /// How often etcd was asked for its revision, so that reads are current.
-    pub questions: u64,
+    pub revision_requests: u64,
     /// Sizes in memory of [`KeySpace::Cluster`] and [`KeySpace::Etcd`].
     pub usage: [Usage; 2],
 }
@@ -75,7 +75,7 @@ impl EtcdStore {
     /// that does not exist yet.
     pub fn check(options: &Options) -> Result<(), ConnectError> {
         Worker::start()?.handle.block_on(async {
-            let calls = Calls::new(options.channels()?);
+            let calls = FailoverClient::new(options.channels()?);
             inspect(&calls, &Layout::new(&options.prefix), options).await.map(|_| ())
         })
     }
@@ -86,22 +86,22 @@ impl EtcdStore {
     pub fn open(options: Options) -> Result<Arc<Self>, ConnectError> {
         let worker = Worker::start()?;
         let shared = worker.handle.block_on(async {
-            let shared = Arc::new(Shared::new(options.clone(), Calls::new(options.channels()?)));
-            if !inspect(&shared.calls, &shared.layout, &options).await? {
-                claim(&shared.calls, &shared.layout, &options).await?;
+            let shared = Arc::new(Shared::new(options.clone(), FailoverClient::new(options.channels()?)));
+            if !inspect(&shared.client, &shared.layout, &options).await? {
+                claim(&shared.client, &shared.layout, &options).await?;
             }
-            let current = shared.load().await.map_err(|failure| failed(&shared.calls, failure))?;
-            tokio::spawn(shared.clone().feed());
-            shared.register().await.map_err(|failure| failed(&shared.calls, failure))?;
-            tokio::spawn(shared.clone().lead());
+            let current = shared.load().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
+            tokio::spawn(shared.clone().run_feed());
+            shared.register().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
+            tokio::spawn(shared.clone().run_elections());
             tokio::spawn(shared.clone().maintain());
-            shared.catch_up(current).await.map_err(|failure| failed(&shared.calls, failure))?;
+            shared.catch_up(current).await.map_err(|failure| to_connect_error(&shared.client, failure))?;
             // If the only master has died, reads are blocked until its lease expires.
             let begin = Instant::now();
             while let Err(error) = shared.barrier().await {
                 if error != StoreError::NoLeader || begin.elapsed() > ELECTION_TIMEOUT {
                     let address = options.members.join(",");
-                    return Err(ConnectError::Unanswered { address, why: error.to_string() });
+                    return Err(ConnectError::Unreachable { address, why: error.to_string() });
                 }
             }
             // A single master leads when this returns, because its server creates the first objects then.
@@ -134,7 +134,7 @@ impl EtcdStore {
     pub fn stats(&self) -> Stats {
         Stats {
             writes: self.shared.writes.load(Ordering::Relaxed),
-            questions: self.shared.questions.load(Ordering::Relaxed),
+            revision_requests: self.shared.revision_requests.load(Ordering::Relaxed),
             usage: KeySpace::ALL.map(|space| self.shared.machine.usage(space)),
         }
     }
@@ -159,7 +159,7 @@ impl EtcdStore {
     /// The members of etcd, with their health.
     pub fn members(&self) -> BoxFuture<Vec<Member>> {
         let shared = self.shared.clone();
-        let listed = self.call(async move { Ok(members::list(&shared.calls).await) });
+        let listed = self.call(async move { Ok(members::list(&shared.client).await) });
         Box::pin(async move { listed.await.unwrap_or_default() })
     }
 
@@ -216,7 +216,7 @@ impl Store for EtcdStore {
         })
     }
 
-    fn can_go_back(&self) -> bool {
+    fn can_roll_back(&self) -> bool {
         true
     }
 

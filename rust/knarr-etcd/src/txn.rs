@@ -22,8 +22,8 @@ use crate::api::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::api::request_op::Request;
 use crate::api::response_op::Response;
 use crate::api::{self, DeleteRangeRequest, KeyValue, PutRequest, RangeRequest, RequestOp, ResponseOp, TxnRequest};
-use crate::client::{Failure, record, revision_of};
-use crate::layout::{Layout, Place};
+use crate::client::{Failure, revision_of, to_record};
+use crate::layout::{KeyKind, Layout};
 use crate::shared::Shared;
 
 /// etcd's default for --max-txn-ops.
@@ -38,26 +38,26 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
     check_txn(&txn)?;
     let counters: Vec<&Bytes> = txn.then.iter().chain(&txn.otherwise).filter_map(counter_key).collect();
     // Additions to one counter are serialized, because all but one of concurrent ones would conflict.
-    let _guards = shared.counters.of(&counters).await;
+    let _guards = shared.counters.lock(&counters).await;
     let plain = counters.is_empty()
-        && !txn.otherwise.iter().any(writes)
-        && !txn.compare.iter().any(|compare| matches!(compare, Compare::Room { .. }));
+        && !txn.otherwise.iter().any(is_write)
+        && !txn.compare.iter().any(|compare| matches!(compare, Compare::CounterFits { .. }));
     let end = Instant::now() + RETRY_TIMEOUT;
     loop {
         let plan = if plain {
-            Plan::plain(&shared.layout, &txn)
+            Plan::direct(&shared.layout, &txn)
         } else {
-            Plan::pinned(&shared.layout, &shared.machine, &txn)?
+            Plan::optimistic(&shared.layout, &shared.machine, &txn)?
         };
         let ops = plan.request.compare.len().max(plan.request.success.len());
         if ops > OPS_MAX {
             return Err(StoreError::TooManyOps { ops, ops_max: OPS_MAX });
         }
-        let answer = shared.calls.txn(plan.request).await.map_err(|failure| txn_error(failure, &txn))?;
+        let answer = shared.client.txn(plan.request).await.map_err(|failure| txn_error(failure, &txn))?;
         let revision = revision_of(answer.header.as_ref());
         if !answer.succeeded || !plan.writes {
             // The revision may be that of keys that the watch does not report.
-            shared.wanted(revision);
+            shared.request_progress(revision);
         }
         wait_until_applied(shared, revision).await?;
         if answer.succeeded {
@@ -81,7 +81,7 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
 
 /// Waits until the state in memory includes `revision`, which etcd has committed.
 async fn wait_until_applied(shared: &Shared, revision: Revision) -> Result<(), StoreError> {
-    match timeout(APPLY_TIMEOUT, shared.progress.reach(revision)).await {
+    match timeout(APPLY_TIMEOUT, shared.progress.wait_for(revision)).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(StoreError::Closed),
         Err(_) => Err(StoreError::OutcomeUnknown),
@@ -110,7 +110,7 @@ fn superseding_term(shared: &Shared, txn: &Txn) -> Option<Term> {
     txn.compare.iter().any(of_another).then_some(term)
 }
 
-fn writes(op: &Op) -> bool {
+fn is_write(op: &Op) -> bool {
     !matches!(op, Op::Range { .. })
 }
 
@@ -131,20 +131,20 @@ struct Plan {
 
 impl Plan {
     /// Translates comparisons and operations one to one.
-    fn plain(layout: &Layout, txn: &Txn) -> Self {
+    fn direct(layout: &Layout, txn: &Txn) -> Self {
         let compare = txn.compare.iter().flat_map(|compare| conditions(layout, txn.space, compare)).collect();
         Self {
             request: build_request(layout, txn.space, compare, &txn.then, None),
             succeeds: true,
-            writes: txn.then.iter().any(writes),
+            writes: txn.then.iter().any(is_write),
             at: Revision(0),
         }
     }
 
     /// Decides on the state in memory, and compares the revision of every key that this depends on.
-    fn pinned(layout: &Layout, machine: &Machine, txn: &Txn) -> Result<Self, StoreError> {
+    fn optimistic(layout: &Layout, machine: &Machine, txn: &Txn) -> Result<Self, StoreError> {
         let at = machine.revision(txn.space);
-        let succeeds = machine.holds(txn.space, &txn.compare, at)?;
+        let succeeds = machine.evaluate_at(txn.space, &txn.compare, at)?;
         let ops = if succeeds { &txn.then } else { &txn.otherwise };
         let mut compare = Vec::new();
         let mut keys: BTreeSet<&Bytes> = ops.iter().filter_map(counter_key).collect();
@@ -159,7 +159,7 @@ impl Plan {
                 | Compare::Version { key, .. }
                 | Compare::Value { key, .. }
                 | Compare::Lease { key, .. }
-                | Compare::Room { key, .. } => {
+                | Compare::CounterFits { key, .. } => {
                     keys.insert(key);
                 }
             }
@@ -172,7 +172,7 @@ impl Plan {
         Ok(Self {
             request: build_request(layout, txn.space, compare, ops, Some((machine, at))),
             succeeds,
-            writes: ops.iter().any(writes),
+            writes: ops.iter().any(is_write),
             at,
         })
     }
@@ -218,11 +218,11 @@ fn conditions(layout: &Layout, space: KeySpace, compare: &Compare) -> Vec<api::C
                 range_end,
                 ..condition(key, CompareResult::Less, CompareTarget::Mod, mod_revision(&since.next()))
             };
-            let (ranged, single) = layout.deletions(space, from, to);
+            let (ranged, single) = layout.deletion_markers(space, from, to);
             vec![before(layout.range(space, from, to)), before(ranged), before((single, Bytes::new()))]
         }
         // A counter is compared by its revision.
-        Compare::Room { .. } => Vec::new(),
+        Compare::CounterFits { .. } => Vec::new(),
     }
 }
 
@@ -248,11 +248,11 @@ fn build_request(
             Op::Put { key, value, lease } => put(key, value.clone(), *lease),
             Op::Add { key, add } => {
                 let record = counted.and_then(|(machine, at)| machine.get(space, key, Some(at)).ok()?);
-                let sum = knarr_store::counted(record.as_deref()).saturating_add(*add);
+                let sum = knarr_store::counter_value(record.as_deref()).saturating_add(*add);
                 put(key, sum.to_string().into(), 0)
             }
             Op::Delete { from, to } => {
-                deletions.insert(layout.deletion(space, from, to.is_some()));
+                deletions.insert(layout.deletion_marker(space, from, to.is_some()));
                 let (key, range_end) = end(from, to);
                 Request::RequestDeleteRange(DeleteRangeRequest { key, range_end })
             }
@@ -307,8 +307,8 @@ fn collect_results(
             }
             (Op::Delete { .. }, _) => OpResult::Delete { deleted: Vec::new() },
             (Op::Range { .. }, Some(Response::ResponseRange(response))) => {
-                let own = |kv: KeyValue| match shared.layout.place(&kv.key) {
-                    Place::Record(_, key) => Some((key, Arc::new(record(kv)))),
+                let own = |kv: KeyValue| match shared.layout.classify(&kv.key) {
+                    KeyKind::Record(_, key) => Some((key, Arc::new(to_record(kv)))),
                     _ => None,
                 };
                 OpResult::Range(Page {

@@ -34,9 +34,9 @@ fn read(runtime: &Runtime, store: &EtcdStore) -> Result<String, StoreError> {
 /// Waits until a master answers reads itself.
 fn wait_for_sole(runtime: &Runtime, store: &Arc<EtcdStore>) {
     wait("reading alone", || {
-        let before = store.stats().questions;
+        let before = store.stats().revision_requests;
         (0..20).for_each(|_| drop(runtime.block_on(store.barrier())));
-        store.stats().questions - before <= 1
+        store.stats().revision_requests - before <= 1
     });
 }
 
@@ -106,7 +106,7 @@ fn master() {
     let runtime = runtime();
     for _ in std::io::stdin().lines() {
         let value = read(&runtime, &store).unwrap_or_else(|error| format!("{error:?}"));
-        println!("\nvalue {value} {}", store.stats().questions);
+        println!("\nvalue {value} {}", store.stats().revision_requests);
     }
 }
 

@@ -211,7 +211,7 @@ fn an_etcd_that_cannot_be_used_is_refused_before_anything_is_written() {
     let refused = |options: Options| EtcdStore::open(options).map(|_| ()).unwrap_err();
 
     let nobody = refused(Options { members: vec!["127.0.0.1:1".into()], ..good.clone() });
-    assert!(matches!(&nobody, ConnectError::Unanswered { address, .. } if address == "127.0.0.1:1"), "{nobody}");
+    assert!(matches!(&nobody, ConnectError::Unreachable { address, .. } if address == "127.0.0.1:1"), "{nobody}");
 
     peer::certificates(&etcd.dir, "other");
     let mut wrong = good.clone();
@@ -322,7 +322,7 @@ fn a_copy_that_differs_is_noticed() {
     };
     let original = store(&[("a", "1"), ("b", "2")]);
     let difference =
-        |values: &[(&'static str, &'static str)]| knarr_etcd::difference(&*original, &*store(values)).unwrap();
+        |values: &[(&'static str, &'static str)]| knarr_etcd::first_difference(&*original, &*store(values)).unwrap();
     assert_eq!(difference(&[("a", "1"), ("b", "2")]), None);
     assert_eq!(difference(&[("a", "1"), ("b", "3")]).as_deref(), Some("b"));
     assert_eq!(difference(&[("b", "2"), ("a", "1")]).as_deref(), Some("a"), "the revisions differ");

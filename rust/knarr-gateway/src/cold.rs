@@ -188,7 +188,7 @@ impl ColdRoutes {
         let path = info.segments().ok_or(false)?;
         let mut other_method = false;
         for route in self.routes.load().iter() {
-            if let Some(params) = fits(&route.pattern, &path) {
+            if let Some(params) = match_pattern(&route.pattern, &path) {
                 if route.method == method || (method == "HEAD" && route.method == "GET") {
                     return Ok((route.handler.clone(), params));
                 }
@@ -221,7 +221,7 @@ impl ColdRoutes {
     }
 }
 
-fn fits(pattern: &[String], path: &[Cow<'_, str>]) -> Option<Params> {
+fn match_pattern(pattern: &[String], path: &[Cow<'_, str>]) -> Option<Params> {
     let mut params = Vec::new();
     let mut parts = path.iter().map(AsRef::as_ref);
     for (at, wanted) in pattern.iter().enumerate() {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 const PREFIXES: [&[u8]; 2] = [b"apiextensions.k8s.io/customresourcedefinitions/", crate::aggregator::PREFIX];
 /// How long a request waits. Compiling a large definition takes some 50 ms.
-const WAIT: Duration = Duration::from_secs(2);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Two revisions: of the last changed definition, and up to which definitions are served.
 pub struct Definitions {
@@ -29,24 +29,24 @@ impl Definitions {
     }
 
     /// The revision of the last changed definition, as soon as it differs from `known`; after `wait` in any case.
-    pub async fn changed(&self, known: u64, wait: Duration) -> u64 {
+    pub async fn wait_for_change(&self, known: u64, wait: Duration) -> u64 {
         let mut changed = self.changed.subscribe();
         let news = async { changed.wait_for(|revision| *revision != known).await.map_or(known, |revision| *revision) };
         tokio::time::timeout(wait, news).await.unwrap_or(known)
     }
 
     /// All definitions up to a revision are served.
-    pub fn serve(&self, revision: u64) {
+    pub fn mark_served(&self, revision: u64) {
         self.served.send_replace(revision);
     }
 
     /// Waits until all definitions that were received by now are served.
-    pub async fn caught_up(&self) {
+    pub async fn wait_until_served(&self) {
         let changed = *self.changed.borrow();
         let mut served = self.served.subscribe();
         let caught_up = served.wait_for(|revision| *revision >= changed);
         // After the timeout, the request finds the kind unknown.
-        let _ = tokio::time::timeout(WAIT, caught_up).await;
+        let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
     }
 }
 

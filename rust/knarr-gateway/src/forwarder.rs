@@ -40,7 +40,7 @@ pub const RETURN_SECONDS: (u64, u64) = (10, 60);
 
 /// The timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
-pub struct Patience {
+pub struct Timeouts {
     /// The interval of requests to the chosen master.
     pub pause: Duration,
     /// After this time without a response, another master is chosen.
@@ -49,7 +49,7 @@ pub struct Patience {
     pub trial: Duration,
 }
 
-impl Default for Patience {
+impl Default for Timeouts {
     fn default() -> Self {
         Self { pause: Duration::from_secs(1), silence: Duration::from_secs(5), trial: Duration::from_secs(1) }
     }
@@ -57,7 +57,7 @@ impl Default for Patience {
 
 /// The current target. `turn` counts the changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Chosen {
+struct Selection {
     turn: u64,
     master: Option<SocketAddr>,
 }
@@ -65,14 +65,14 @@ struct Chosen {
 struct Shared {
     tls: Arc<ClientConfig>,
     own: Option<SocketAddr>,
-    patience: Patience,
+    patience: Timeouts,
     masters: watch::Sender<Vec<SocketAddr>>,
     /// The masters that the cluster lists as serving. The others may have left it, and are used only after a failure.
     serving: parking_lot::Mutex<Vec<SocketAddr>>,
     /// The latest group that this host has met.
     group: parking_lot::Mutex<Option<Group>>,
     ranks: RandomState,
-    chosen: watch::Sender<Chosen>,
+    chosen: watch::Sender<Selection>,
     /// A connection failed, so check the chosen master now.
     doubt: Notify,
 }
@@ -93,7 +93,7 @@ pub struct Forwarder {
 
 impl Forwarder {
     /// `tls`: trusts the cluster's CA. `own`: the master on this host, if there is one.
-    pub fn new(tls: Arc<ClientConfig>, own: Option<SocketAddr>, patience: Patience) -> Self {
+    pub fn new(tls: Arc<ClientConfig>, own: Option<SocketAddr>, patience: Timeouts) -> Self {
         let shared = Shared {
             tls,
             own,
@@ -102,7 +102,7 @@ impl Forwarder {
             serving: parking_lot::Mutex::default(),
             group: parking_lot::Mutex::default(),
             ranks: RandomState::new(),
-            chosen: watch::Sender::new(Chosen::default()),
+            chosen: watch::Sender::new(Selection::default()),
             doubt: Notify::new(),
         };
         Self { shared: Arc::new(shared), stop: watch::Sender::new(false) }
@@ -148,11 +148,11 @@ impl Forwarder {
         tokio::spawn(async move {
             tokio::select! {
                 () = accept(&shared, listener) => {}
-                () = follow(&shared) => {}
+                () = monitor_master(&shared) => {}
                 _ = stop.wait_for(|stop| *stop) => {}
             }
             // All connections end with the forwarder.
-            shared.chosen.send_modify(|now| *now = Chosen { turn: now.turn + 1, master: None });
+            shared.chosen.send_modify(|now| *now = Selection { turn: now.turn + 1, master: None });
         });
         Ok(())
     }
@@ -175,14 +175,14 @@ async fn accept(shared: &Arc<Shared>, listener: TcpListener) {
         let shared = shared.clone();
         tokio::spawn(async move {
             let _place = place;
-            shared.carry(client).await;
+            shared.forward(client).await;
         });
     }
 }
 
 impl Shared {
     /// One connection, until either side closes it or another master is chosen.
-    async fn carry(&self, mut client: TcpStream) {
+    async fn forward(&self, mut client: TcpStream) {
         let mut chosen = self.chosen.subscribe();
         let Some((mut server, master)) = self.dial().await else { return };
         // Ignore errors: without TCP_NODELAY the connection is only slower.
@@ -214,13 +214,13 @@ impl Shared {
     async fn is_in_group(&self, master: SocketAddr, chosen: Option<SocketAddr>) -> bool {
         let needs_check = self.group.lock().as_ref().is_some_and(|group| Some(master) != chosen || group.founded > 0);
         !needs_check
-            || timeout(self.patience.silence, self.ask(&mut None, master))
+            || timeout(self.patience.silence, self.probe(&mut None, master))
                 .await
                 .is_ok_and(|health| health != Health::Gone)
     }
 
     /// Interprets a master's response. This host adopts the master's group if that is newer.
-    fn judge(&self, readiness: Readiness) -> Health {
+    fn assess_health(&self, readiness: Readiness) -> Health {
         let (mut known, theirs) = (self.group.lock(), readiness.member.map(|(group, _)| group));
         if known.as_ref().is_some_and(|known| !known.admits(theirs.as_ref())) {
             return Health::Gone;
@@ -249,7 +249,7 @@ impl Shared {
     }
 
     /// Returns the masters to try although `current` works. `due` is the time of the next attempt.
-    fn better(&self, current: SocketAddr, due: &mut Option<Instant>) -> Vec<SocketAddr> {
+    fn preferred_masters(&self, current: SocketAddr, due: &mut Option<Instant>) -> Vec<SocketAddr> {
         if let Some(own) = self.own {
             return if own == current { Vec::new() } else { vec![own] };
         }
@@ -270,7 +270,7 @@ impl Shared {
         self.chosen.send_if_modified(|now| {
             let differs = now.master != master;
             if differs {
-                *now = Chosen { turn: now.turn + 1, master };
+                *now = Selection { turn: now.turn + 1, master };
             }
             differs
         });
@@ -278,13 +278,13 @@ impl Shared {
 
     /// The first ready one of these. The requests start shortly after each other, so that the order decides among ready
     /// masters, and a dead one causes no delay.
-    async fn ready_one(&self, masters: Vec<SocketAddr>) -> Option<SocketAddr> {
+    async fn first_ready(&self, masters: Vec<SocketAddr>) -> Option<SocketAddr> {
         let mut asked: FuturesUnordered<_> = masters
             .into_iter()
             .enumerate()
             .map(|(place, master)| async move {
                 sleep(self.patience.pause / 20 * place as u32).await;
-                let health = timeout(self.patience.trial, self.ask(&mut None, master)).await;
+                let health = timeout(self.patience.trial, self.probe(&mut None, master)).await;
                 matches!(health, Ok(Health::Ready)).then_some(master)
             })
             .collect();
@@ -297,23 +297,23 @@ impl Shared {
     }
 
     /// Requests /readyz from a master, on a connection that is kept for the next request.
-    async fn ask(&self, kept: &mut Option<Probe>, master: SocketAddr) -> Health {
+    async fn probe(&self, kept: &mut Option<Probe>, master: SocketAddr) -> Health {
         let known = kept.take().filter(|kept| kept.master == master);
         if let Some(mut known) = known
-            && let Some(readiness) = known.ask().await
+            && let Some(readiness) = known.check().await
         {
             *kept = Some(known);
-            return self.judge(readiness);
+            return self.assess_health(readiness);
         }
         let Some(mut fresh) = Probe::dial(self.tls.clone(), master).await else { return Health::Gone };
-        let health = fresh.ask().await.map(|readiness| self.judge(readiness));
+        let health = fresh.check().await.map(|readiness| self.assess_health(readiness));
         *kept = health.is_some().then_some(fresh);
         health.unwrap_or(Health::Gone)
     }
 }
 
 /// Checks the chosen master forever, and chooses another one when necessary.
-async fn follow(shared: &Shared) {
+async fn monitor_master(shared: &Shared) {
     let mut masters = shared.masters.subscribe();
     let (mut kept, mut due) = (None, None);
     loop {
@@ -321,15 +321,15 @@ async fn follow(shared: &Shared) {
         let listed = current.is_some_and(|master| masters.borrow_and_update().contains(&master));
         let health = match current {
             Some(master) if listed => {
-                timeout(shared.patience.silence, shared.ask(&mut kept, master)).await.unwrap_or(Health::Gone)
+                timeout(shared.patience.silence, shared.probe(&mut kept, master)).await.unwrap_or(Health::Gone)
             }
             _ => Health::Gone,
         };
         let candidates = match current {
-            Some(current) if health == Health::Ready => shared.better(current, &mut due),
+            Some(current) if health == Health::Ready => shared.preferred_masters(current, &mut due),
             _ => shared.others(current.filter(|_| listed)),
         };
-        match shared.ready_one(candidates).await {
+        match shared.first_ready(candidates).await {
             Some(next) => {
                 tracing::info!(master = %next, "switching to another master");
                 shared.choose(Some(next));

@@ -26,13 +26,13 @@ use crate::flow::{Flow, FlowLimits};
 use crate::health::Health;
 use crate::limits::clients::Clients;
 use crate::limits::offload::Offload;
-use crate::limits::response_budget::Unread;
-use crate::long_polls::Polls;
-use crate::metrics::{Metrics, head};
+use crate::limits::response_budget::ResponseBudget;
+use crate::long_polls::LongPolls;
+use crate::metrics::{Metrics, write_header};
 use crate::proxy::kubelet::Kubelets;
 use crate::statics::Statics;
-use crate::webhooks::Caller;
-use crate::wire::body::WatchFigures;
+use crate::webhooks::WebhookClient;
+use crate::wire::body::WatchMetrics;
 
 /// The configuration of a server.
 pub struct Config {
@@ -106,11 +106,11 @@ pub struct Gateway {
     pub aggregator: Arc<Aggregator>,
     pub health: Health,
     pub(crate) flow: Arc<Flow>,
-    pub(crate) polls: Polls,
-    pub(crate) unread: Unread,
+    pub(crate) polls: LongPolls,
+    pub(crate) unread: ResponseBudget,
     pub(crate) clients: Clients,
     pub(crate) offload: Arc<Offload>,
-    pub(crate) watches: Arc<WatchFigures>,
+    pub(crate) watches: Arc<WatchMetrics>,
     /// Replaced when our certificate for kubelets is renewed.
     pub kubelets: ArcSwap<Kubelets>,
     pub(crate) clock: Arc<dyn Clock>,
@@ -122,9 +122,9 @@ pub struct Gateway {
 }
 
 /// The stored objects, for the node authorizer.
-struct Held(Arc<Machinery>);
+struct NodeObjects(Arc<Machinery>);
 
-impl Objects for Held {
+impl Objects for NodeObjects {
     fn node_of_pod(&self, namespace: &str, name: &str) -> Option<String> {
         let key = format!("core/pods/{namespace}/{name}");
         let record = self.0.store().get(KeySpace::Cluster, key.as_bytes(), None).ok()??;
@@ -154,7 +154,7 @@ impl Objects for Held {
 impl Gateway {
     /// Subscribes authorization to the store and reads its contents. Call this before anything is written.
     pub fn new(machinery: Arc<Machinery>, clock: Arc<dyn Clock>, config: Config) -> Result<Arc<Self>, SetupError> {
-        let authorizer = Arc::new(Authorizer::new(Box::new(Held(machinery.clone()))));
+        let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone()).map_err(SetupError::Store)?;
         let flow = Flow::new(config.flow, machinery.store()).map_err(SetupError::Store)?;
         // Subscribe before the definitions, whose readers expect the aggregator to know a change already.
@@ -180,8 +180,8 @@ impl Gateway {
             cold: ColdRoutes::default(),
             health: Health::default(),
             flow: Arc::new(flow),
-            polls: Polls::default(),
-            unread: Unread::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
+            polls: LongPolls::default(),
+            unread: ResponseBudget::new(config.flow.unread_bytes, config.flow.wait, config.request_timeout),
             offload: Arc::new(Offload::new()),
             watches: Arc::default(),
             kubelets: ArcSwap::from_pointee(config.kubelets),
@@ -204,12 +204,12 @@ impl Gateway {
     ) -> BoxFuture<std::io::Result<()>> {
         Box::pin(async move {
             let listener = tokio::net::TcpListener::from_std(listener)?;
-            self.machinery.set_webhooks(Arc::new(Caller::new(&self.machinery)));
+            self.machinery.set_webhooks(Arc::new(WebhookClient::new(&self.machinery)));
             let revocations = self.tokens.revocations.clone();
             let gateway = self;
             let handler: listen::Handler = Arc::new(move |peer, request| {
                 let gateway = gateway.clone();
-                Box::pin(async move { gateway.answer(peer, request).await })
+                Box::pin(async move { gateway.serve_request(peer, request).await })
             });
             listen::serve(listener, tls, revocations, handler, stop, STOP_GRACE).await;
             Ok(())
@@ -233,18 +233,23 @@ impl Gateway {
         let mut out = self.metrics.render();
         self.flow.metrics(&mut out);
         // Writing to a String cannot fail.
-        head(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
+        write_header(&mut out, "apiserver_longrunning_requests", "gauge", "Open watches.");
         let _ = writeln!(out, "apiserver_longrunning_requests{{verb=\"WATCH\"}} {}", self.watches.open.load(Relaxed));
-        head(&mut out, "apiserver_watch_events_total", "counter", "Watch frames sent.");
+        write_header(&mut out, "apiserver_watch_events_total", "counter", "Watch frames sent.");
         let _ = writeln!(out, "apiserver_watch_events_total {}", self.watches.frames.load(Relaxed));
-        head(
+        write_header(
             &mut out,
             "knarr_unread_answer_bytes",
             "gauge",
             "Bytes of large responses that clients have not read yet.",
         );
         let _ = writeln!(out, "knarr_unread_answer_bytes {}", self.unread.bytes());
-        head(&mut out, "knarr_renewals_total", "counter", "Updates that changed a time only, as those of Leases.");
+        write_header(
+            &mut out,
+            "knarr_renewals_total",
+            "counter",
+            "Updates that changed a time only, as those of Leases.",
+        );
         let _ = writeln!(out, "knarr_renewals_total {}", self.machinery.renewals());
         out
     }
@@ -261,14 +266,14 @@ impl Api for Gateway {
         let allowed = self.authorize(&user, &attributes);
         let verb = request.verb;
         let (mutating, long_running) = (verb.mutates(), verb == knarr_machinery::Verb::Watch);
-        let asked = self.flow.ask(&user, &attributes, mutating, long_running);
+        let asked = self.flow.request_seat(&user, &attributes, mutating, long_running);
         let machinery = self.machinery.clone();
         let trail = self.audit.get().and_then(|audit| audit.begin_call(&request, allowed.is_ok()));
-        Box::pin(audit::traced(trail, async move {
+        Box::pin(audit::run_audited(trail, async move {
             if let Err(status) = allowed {
                 return refusal(&status);
             }
-            match asked.place().await {
+            match asked.acquire().await {
                 Ok(_permit) => machinery.handle(request).await,
                 Err(status) => refusal(&status),
             }

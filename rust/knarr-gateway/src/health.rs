@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use http::{HeaderName, HeaderValue};
-use knarr_metrics::{Family, head, process, sample};
+use knarr_metrics::{Family, process, write_header, write_sample};
 use parking_lot::RwLock;
 
 use crate::query::Query;
@@ -20,7 +20,7 @@ pub const POLL_FACTOR_MAX: u32 = 10;
 const POLLS_MAX: usize = 200;
 
 /// Every node polls its master, on an anonymous connection. The more there are, the less often each should.
-pub fn slow_down(reply: &mut Reply, anonymous_connections: usize) {
+pub fn set_poll_factor(reply: &mut Reply, anonymous_connections: usize) {
     let factor = (anonymous_connections / POLLS_MAX + 1).min(POLL_FACTOR_MAX as usize);
     if factor > 1 {
         reply.headers_mut().insert(POLL_FACTOR, factor.into());
@@ -141,13 +141,14 @@ impl Health {
     fn slis(&self) -> String {
         let mut out = String::new();
         let name = "kubernetes_healthcheck";
-        head(&mut out, name, "gauge", "Whether a health check passed the last time.");
-        self.results.each(|labels, results| sample(&mut out, name, labels, u8::from(results.last.load(Relaxed))));
+        write_header(&mut out, name, "gauge", "Whether a health check passed the last time.");
+        self.results
+            .for_each(|labels, results| write_sample(&mut out, name, labels, u8::from(results.last.load(Relaxed))));
         let name = "kubernetes_healthchecks_total";
-        head(&mut out, name, "counter", "Health checks by result.");
-        self.results.each(|labels, results| {
+        write_header(&mut out, name, "counter", "Health checks by result.");
+        self.results.for_each(|labels, results| {
             for (status, count) in ["error", "success"].iter().zip(&results.counts) {
-                sample(&mut out, name, &format!("{labels},status=\"{status}\""), count.load(Relaxed));
+                write_sample(&mut out, name, &format!("{labels},status=\"{status}\""), count.load(Relaxed));
             }
         });
         process(&mut out);
@@ -167,7 +168,7 @@ mod tests {
     fn many_nodes_are_told_to_poll_less_often() {
         let factor = |connections| {
             let mut reply = text(200, "ok");
-            slow_down(&mut reply, connections);
+            set_poll_factor(&mut reply, connections);
             reply.headers().get(POLL_FACTOR).cloned()
         };
         assert_eq!([3, 200, 900, 50_000].map(factor), [None, Some(2.into()), Some(5.into()), Some(10.into())]);

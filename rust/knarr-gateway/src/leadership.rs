@@ -26,18 +26,18 @@ use crate::wire::{body::ReplyBody, reply as replies};
 pub const PATH: &str = "/knarr/v1/leadership";
 const TERM: &str = "knarr-term";
 /// The maximum time until a response.
-const WAIT: Duration = Duration::from_secs(20);
+const POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 const CONTROLLERS: &str = "system:kube-controller-manager";
 
 impl Gateway {
     /// Whether controllers follow the leadership of this server.
     pub fn has_controllers(&self) -> bool {
-        self.polls.are_going_on()
+        self.polls.is_active()
     }
 
     /// The term in which this server leads (0 for none), as soon as it differs from `known`; after `wait` in any case.
-    pub async fn leads(&self, known: Term, wait: Duration) -> Term {
+    pub async fn wait_for_term(&self, known: Term, wait: Duration) -> Term {
         let store = self.machinery.store();
         let news = async {
             let mut standing = store.standing();
@@ -52,18 +52,19 @@ impl Gateway {
         tokio::time::timeout(wait, news).await.unwrap_or(known)
     }
 
-    pub(crate) async fn leadership(&self, query: &Query<'_>, user: &User) -> Reply {
+    pub(crate) async fn serve_leadership(&self, query: &Query<'_>, user: &User) -> Reply {
         let known = query.get("known").map_or(Ok(0), str::parse);
         let Ok(known) = known.map(Term) else {
             return replies::status(&Status::bad_request("known must be the number of a term"));
         };
         let wait = match timeout::timeout(query) {
-            Ok(asked) => {
-                self.leads(known, asked.filter(|asked| !asked.is_zero()).map_or(WAIT, |asked| asked.min(WAIT)))
-            }
+            Ok(asked) => self.wait_for_term(
+                known,
+                asked.filter(|asked| !asked.is_zero()).map_or(POLL_TIMEOUT, |asked| asked.min(POLL_TIMEOUT)),
+            ),
             Err(status) => return replies::status(&status),
         };
-        let term = if user.name == CONTROLLERS { self.polls.count(wait).await } else { wait.await };
+        let term = if user.name == CONTROLLERS { self.polls.track(wait).await } else { wait.await };
         let mut revision = Revision(0);
         if term != known && term != Term(0) {
             // Everything that earlier leaders wrote is applied here and included in this revision. The client's watches
@@ -77,7 +78,7 @@ impl Gateway {
 
     /// The term in the header of a write. Errors: 403 for users who may not request the leadership, 400 for an invalid
     /// number.
-    pub(crate) fn decided_in(&self, headers: &HeaderMap, user: &User) -> Result<Option<Term>, Status> {
+    pub(crate) fn required_term(&self, headers: &HeaderMap, user: &User) -> Result<Option<Term>, Status> {
         let Some(given) = headers.get(TERM) else { return Ok(None) };
         self.authorize(user, &Attributes { verb: "get", target: Target::Path(PATH) })?;
         let term = given.to_str().ok().and_then(|text| text.parse().ok());

@@ -9,22 +9,22 @@ use parking_lot::Mutex;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct Polls {
+pub(crate) struct LongPolls {
     /// Each open request has a clone.
     open: Arc<()>,
     answered: Mutex<Option<Instant>>,
 }
 
-impl Polls {
+impl LongPolls {
     /// Counts a request until it is answered, or dropped with its connection.
-    pub async fn count<T>(&self, request: impl Future<Output = T>) -> T {
+    pub async fn track<T>(&self, request: impl Future<Output = T>) -> T {
         let _open = self.open.clone();
         let response = request.await;
         *self.answered.lock() = Some(Instant::now());
         response
     }
 
-    pub fn are_going_on(&self) -> bool {
+    pub fn is_active(&self) -> bool {
         Arc::strong_count(&self.open) > 1 || self.answered.lock().is_some_and(|at| at.elapsed() < PAUSE_MAX)
     }
 }
@@ -37,11 +37,11 @@ mod tests {
 
     #[test]
     fn a_dropped_request_no_longer_counts() {
-        let polls = Polls::default();
-        let mut request = Box::pin(polls.count(std::future::pending::<()>()));
+        let polls = LongPolls::default();
+        let mut request = Box::pin(polls.track(std::future::pending::<()>()));
         assert!((&mut request).now_or_never().is_none());
-        assert!(polls.are_going_on());
+        assert!(polls.is_active());
         drop(request);
-        assert!(!polls.are_going_on());
+        assert!(!polls.is_active());
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 use hashbrown::{Equivalent, HashMap};
-pub use knarr_metrics::head;
-use knarr_metrics::{Histogram, process, sample};
+pub use knarr_metrics::write_header;
+use knarr_metrics::{Histogram, process, write_sample};
 use parking_lot::RwLock;
 
 /// The upper bounds of the buckets in seconds: kube-apiserver's, and four finer ones up to 10 ms.
@@ -130,7 +130,7 @@ impl Default for Metrics {
 
 impl Metrics {
     /// Counts one finished request. For a watch, `duration` is the time until the response began.
-    pub fn request(&self, labels: Labels<'_>, duration: Duration, terminated: bool) {
+    pub fn record_request(&self, labels: Labels<'_>, duration: Duration, terminated: bool) {
         let record = |series: &Series| {
             series.durations.observe(duration.as_secs_f64());
             if terminated {
@@ -149,7 +149,7 @@ impl Metrics {
     }
 
     /// Counts a request whose client certificate is valid for this many more seconds.
-    pub fn client_certificate(&self, seconds_left: i64) {
+    pub fn record_client_certificate(&self, seconds_left: i64) {
         self.client_certificates.observe(seconds_left as f64);
     }
 
@@ -163,7 +163,7 @@ impl Metrics {
         let mut out = String::with_capacity(16 << 10);
         self.write_requests(&mut out);
         let name = "apiserver_client_certificate_expiration_seconds";
-        head(&mut out, name, "histogram", "Remaining lifetime of the client certificates of requests.");
+        write_header(&mut out, name, "histogram", "Remaining lifetime of the client certificates of requests.");
         self.client_certificates.write(&mut out, name, "");
         process(&mut out);
         for source in self.sources.read().iter() {
@@ -176,15 +176,15 @@ impl Metrics {
         let (total, terminations) = ("apiserver_request_total", "apiserver_request_terminations_total");
         let mut terminated = String::new();
         let mut durations = BTreeMap::new(); // of all codes together
-        head(out, total, "counter", "Requests by verb, resource and HTTP code.");
+        write_header(out, total, "counter", "Requests by verb, resource and HTTP code.");
         for (Key { verb, group, version, resource, subresource, scope, code }, series) in self.series.read().iter() {
             let request = format!(
                 "group=\"{group}\",resource=\"{resource}\",scope=\"{scope}\",subresource=\"{subresource}\",verb=\"{verb}\",version=\"{version}\""
             );
             let labels = format!("component=\"apiserver\",dry_run=\"\",{request}");
-            sample(out, total, &format!("code=\"{code}\",{labels}"), series.durations.count());
+            write_sample(out, total, &format!("code=\"{code}\",{labels}"), series.durations.count());
             if let count @ 1.. = series.terminated.load(Ordering::Relaxed) {
-                sample(
+                write_sample(
                     &mut terminated,
                     terminations,
                     &format!("code=\"{code}\",component=\"apiserver\",{request}"),
@@ -193,10 +193,15 @@ impl Metrics {
             }
             durations.entry(labels).or_insert_with(|| Histogram::new(&BUCKETS)).merge(&series.durations);
         }
-        head(out, terminations, "counter", "Requests that the server ended to protect itself: limits and timeouts.");
+        write_header(
+            out,
+            terminations,
+            "counter",
+            "Requests that the server ended to protect itself: limits and timeouts.",
+        );
         out.push_str(&terminated);
         for (name, help) in DURATIONS {
-            head(out, name, "histogram", help);
+            write_header(out, name, "histogram", help);
             durations.iter().for_each(|(labels, histogram)| histogram.write(out, name, labels));
         }
     }
@@ -221,9 +226,9 @@ mod tests {
             scope: "resource",
             code: 200,
         };
-        metrics.request(labels, Duration::from_millis(2), false);
-        metrics.request(labels, Duration::from_millis(200), false);
-        metrics.request(Labels { code: 404, ..labels }, Duration::from_millis(2), false);
+        metrics.record_request(labels, Duration::from_millis(2), false);
+        metrics.record_request(labels, Duration::from_millis(200), false);
+        metrics.record_request(Labels { code: 404, ..labels }, Duration::from_millis(2), false);
         metrics.add_source(Box::new(|out| out.push_str("other 1\n")));
         let text = metrics.render();
         assert!(
@@ -254,7 +259,7 @@ mod tests {
                 scope: "cluster",
                 code: 200,
             };
-            metrics.request(labels, Duration::ZERO, false);
+            metrics.record_request(labels, Duration::ZERO, false);
         }
         assert_eq!(metrics.series.read().len(), SERIES_MAX + 1);
     }
@@ -271,7 +276,7 @@ mod tests {
         for response in &responses {
             let code = response.status().as_u16();
             let labels = Labels { verb: "GET", group: "", version: "", resource: "", subresource: "", scope: "", code };
-            metrics.request(labels, Duration::ZERO, is_terminated(response));
+            metrics.record_request(labels, Duration::ZERO, is_terminated(response));
         }
         let text = metrics.render();
         let lines = text.lines().filter_map(|line| line.strip_prefix("apiserver_request_terminations_total{code=\""));

@@ -134,7 +134,9 @@ impl NodeServer {
         match response {
             Ok(NodeReply::Response(response)) => response.into_reply(),
             Ok(NodeReply::Upgrade(url, session)) => match client {
-                Some(client) => pass_to(&url, &parts, client, session).await.unwrap_or_else(|why| text(500, why)),
+                Some(client) => {
+                    forward_upgrade(&url, &parts, client, session).await.unwrap_or_else(|why| text(500, why))
+                }
                 None => text(400, "Upgrade request required"),
             },
             Err(error) => {
@@ -147,7 +149,7 @@ impl NodeServer {
 
 /// Forwards the client's upgrade to a CRI streaming URL and connects the two streams. A response other than 101 is
 /// returned to the client.
-async fn pass_to(
+async fn forward_upgrade(
     url: &str,
     parts: &http::request::Parts,
     client: OnUpgrade,
@@ -189,7 +191,7 @@ async fn pass_to(
             splice(client, backend).await;
             drop(session);
         });
-        upgrade::switching(upgrade::wanted(&headers).unwrap_or("SPDY/3.1"))
+        upgrade::switching_protocols(upgrade::requested_protocol(&headers).unwrap_or("SPDY/3.1"))
     } else {
         let body = response.into_body().map_err(|error| -> BodyError { error.into() });
         reply(code.as_u16(), reply::TEXT, ReplyBody::Stream(Box::pin(body)))

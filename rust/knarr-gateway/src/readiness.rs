@@ -57,14 +57,14 @@ fn parse_member(text: &str) -> Option<(Group, u64)> {
 }
 
 /// Asks several masters at once. None for each that does not respond in time.
-pub fn ask_all<'a>(
+pub fn probe_all<'a>(
     tls: &'a Arc<ClientConfig>,
     masters: &'a [SocketAddr],
     limit: Duration,
 ) -> BorrowedFuture<'a, Vec<Option<Readiness>>> {
     Box::pin(async move {
         let ask = async |master: &SocketAddr| {
-            let asked = async { Probe::dial(tls.clone(), *master).await?.ask().await };
+            let asked = async { Probe::dial(tls.clone(), *master).await?.check().await };
             tokio::time::timeout(limit, asked).await.ok()?
         };
         futures_util::future::join_all(masters.iter().map(ask)).await
@@ -90,7 +90,7 @@ impl Probe {
     }
 
     /// None: the connection broke.
-    pub async fn ask(&mut self) -> Option<Readiness> {
+    pub async fn check(&mut self) -> Option<Readiness> {
         let request = Request::get("/readyz").header(HOST, self.master.to_string()).body(Empty::new()).ok()?;
         self.sender.ready().await.ok()?;
         let answer = self.sender.send_request(request).await.ok()?;

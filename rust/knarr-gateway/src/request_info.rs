@@ -51,7 +51,7 @@ pub struct ResourcePath<'a> {
 
 impl ResourcePath<'_> {
     /// A copy for a handler that outlives the URL. It lacks `rest`, which only proxies use.
-    pub fn detached(&self) -> ResourcePath<'static> {
+    pub fn to_static(&self) -> ResourcePath<'static> {
         let own = |text: &str| Cow::Owned(text.to_owned());
         ResourcePath {
             group: own(&self.group),
@@ -109,13 +109,13 @@ impl<'a> RequestInfo<'a> {
     }
 
     /// The resource in the path, or the one that the path stands for.
-    pub fn accessed(&self) -> Option<&ResourcePath<'a>> {
+    pub fn effective_resource(&self) -> Option<&ResourcePath<'a>> {
         self.resource.as_ref().or(self.alias.as_deref())
     }
 
     /// The request as authorization and flow control see it.
     pub fn attributes(&self) -> Attributes<'_> {
-        let target = match self.accessed() {
+        let target = match self.effective_resource() {
             None => Target::Path(self.path),
             Some(found) => Target::Resource {
                 group: &found.group,

@@ -22,15 +22,15 @@ use knarr_base::{BorrowedFuture, User};
 use knarr_machinery::{self as machinery, Api, KindEntry, Options, Response, Status, Verb};
 use knarr_store::KeySpace;
 
-use crate::aggregator::proxy::Proxied;
-use crate::audit::{self, Arrival, Trail, Verdict};
+use crate::aggregator::proxy::ProxyRequest;
+use crate::audit::{self, PendingRequest, Trail, Verdict};
 use crate::authn::impersonate::impersonate;
 use crate::cold::ColdRequest;
 use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
 use crate::health;
 use crate::leadership;
-use crate::limits::account::{Account, in_turns};
+use crate::limits::account::{Account, run_fairly};
 use crate::limits::clients::{self, Client};
 use crate::limits::offload;
 use crate::limits::stream_usage;
@@ -48,7 +48,7 @@ use crate::wire::websocket_body;
 
 /// How long a request waits for a leader.
 const LEADERLESS_WAIT: Duration = Duration::from_secs(4);
-const TOO_LATE: &str = "request did not complete within the allotted timeout";
+const TIMEOUT_MESSAGE: &str = "request did not complete within the allotted timeout";
 
 fn header<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
@@ -77,7 +77,7 @@ fn account(client: &Option<Arc<Client>>) -> Option<&Account> {
 
 impl Gateway {
     /// Handles one request. It never fails, because every failure is a response.
-    pub(crate) async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
+    pub(crate) async fn serve_request(self: Arc<Self>, peer: Arc<Peer>, request: Request<Incoming>) -> Reply {
         let started = Instant::now();
         let (mut parts, body) = request.into_parts();
         let body = Upload::network(body, parts.version);
@@ -88,32 +88,33 @@ impl Gateway {
             Some(given) if given.len() <= 64 => given.clone(),
             _ => HeaderValue::from_str(&self.request_ids.next()).unwrap_or(HeaderValue::from_static("unknown")),
         };
-        let arrival = Arrival::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
+        let arrival =
+            PendingRequest::new(self.audit.get(), audit_id.as_bytes(), &parts, &info, Some(peer.address.ip()));
         let identified = self.identify(&peer, &parts.headers, &info).await;
         let sender = identified.as_ref().ok().map(|(user, _)| user.clone());
         let trail = arrival.identified(sender.as_deref());
-        upgrade::forget_bearer(&mut parts.headers);
+        upgrade::remove_bearer(&mut parts.headers);
         if trail.is_some() && info.path.starts_with("/apis/") {
             // An aggregated server records the request under the same id.
             parts.headers.insert(&AUDIT_ID, audit_id.clone());
         }
-        let mut answer = match self.admit(&peer, &parts, &info, identified, trail.as_deref()).await {
+        let mut answer = match self.check_access(&peer, &parts, &info, identified, trail.as_deref()).await {
             Err(refused) => reply::rejection(&refused),
             Ok((user, client)) => {
                 let call = Call { parts: &parts, info: &info, user, peer: Some(&peer), client };
-                audit::within(trail.clone(), pin!(self.within_bounds(&call, body, upgrade))).await
+                audit::with_trail(trail.clone(), pin!(self.serve_with_timeout(&call, body, upgrade))).await
             }
         };
         if let Some(trail) = trail {
             self.audit_response(trail, sender.as_ref().map_or("", |user| &user.name), &mut answer).await;
         }
-        answer.headers_mut().insert(&AUDIT_ID, reply::passing(audit_id));
+        answer.headers_mut().insert(&AUDIT_ID, reply::never_indexed(audit_id));
         answer.headers_mut().insert(DATE, reply::date(self.clock.wall()));
         if parts.method == Method::HEAD {
             *answer.body_mut() = ReplyBody::Empty;
         }
         let took = started.elapsed();
-        self.count(&parts.method, &info, &answer, took);
+        self.record_metrics(&parts.method, &info, &answer, took);
         answer
     }
 
@@ -125,7 +126,7 @@ impl Gateway {
         info
     }
 
-    fn count(&self, method: &Method, info: &RequestInfo<'_>, response: &Reply, took: Duration) {
+    fn record_metrics(&self, method: &Method, info: &RequestInfo<'_>, response: &Reply, took: Duration) {
         let code = response.status().as_u16();
         let nothing = ResourcePath::default();
         let found = info.resource.as_ref().unwrap_or(&nothing);
@@ -158,27 +159,27 @@ impl Gateway {
             scope,
             code,
         };
-        self.metrics.request(labels, took, reply::is_terminated(response));
+        self.metrics.record_request(labels, took, reply::is_terminated(response));
     }
 
     /// Authorization uses this member's own state. A refusal counts only if that state is current, because another
     /// member may have granted the role, or created the token's account, a moment ago.
-    pub(crate) async fn decide<T>(&self, decide: impl Fn() -> Result<T, Status>) -> Result<T, Status> {
+    pub(crate) async fn recheck_if_stale<T>(&self, decide: impl Fn() -> Result<T, Status>) -> Result<T, Status> {
         let seen = self.machinery.revision();
         let decided = decide();
         if decided.is_ok() {
             return decided;
         }
-        match self.in_time(self.request_timeout, self.machinery.moved_since(seen)).await {
+        match self.run_with_timeout(self.request_timeout, self.machinery.is_stale_since(seen)).await {
             Some(Ok(false)) => decided,
             Some(Ok(true)) => decide(),
             Some(Err(unknown)) => Err(unknown),
-            None => Err(Status::timeout(TOO_LATE)),
+            None => Err(Status::timeout(TIMEOUT_MESSAGE)),
         }
     }
 
     /// The client's limits, impersonation and authorization. Returns the effective user and client, or the refusal.
-    async fn admit(
+    async fn check_access(
         &self,
         peer: &Peer,
         parts: &Parts,
@@ -187,11 +188,14 @@ impl Gateway {
         trail: Option<&Trail>,
     ) -> Result<(Arc<User>, Option<Arc<Client>>), Status> {
         if let PeerCertificate::User { not_after, .. } = peer.certificate {
-            self.metrics.client_certificate(not_after - self.now());
+            self.metrics.record_client_certificate(not_after - self.now());
         }
         let (sender, open) = identified?;
         if open {
-            return Ok((self.decide(|| self.permitted(&sender, parts, info, open, trail)).await?, None));
+            return Ok((
+                self.recheck_if_stale(|| self.authorize_sender(&sender, parts, info, open, trail)).await?,
+                None,
+            ));
         }
         let client = self.clients.find(&sender, peer.address.ip());
         if !peer.connection.is_authenticated() {
@@ -199,16 +203,16 @@ impl Gateway {
             peer.connection.authenticate(usage);
         }
         if let Some(client) = &client {
-            self.clients.request(client, &sender)?;
+            self.clients.check_rate(client, &sender)?;
         }
-        let permitted = pin!(self.decide(|| self.permitted(&sender, parts, info, open, trail)));
-        let user = in_turns(account(&client), permitted).await?;
+        let permitted = pin!(self.recheck_if_stale(|| self.authorize_sender(&sender, parts, info, open, trail)));
+        let user = run_fairly(account(&client), permitted).await?;
         let client = if Arc::ptr_eq(&user, &sender) { client } else { self.clients.find(&user, peer.address.ip()) };
         Ok((user, client))
     }
 
     /// Impersonation and authorization of a known user. open: the path is open to anybody.
-    fn permitted(
+    fn authorize_sender(
         &self,
         sender: &Arc<User>,
         parts: &Parts,
@@ -225,9 +229,9 @@ impl Gateway {
         };
         if let Some(trail) = trail {
             if !Arc::ptr_eq(&user, sender) {
-                trail.impersonates(&user);
+                trail.record_impersonation(&user);
             }
-            trail.authorized(&user, &attributes, verdict);
+            trail.record_authorization(&user, &attributes, verdict);
         }
         decided.map(|()| user)
     }
@@ -254,18 +258,22 @@ impl Gateway {
             }
             let started = Instant::now();
             let id = self.request_ids.next();
-            let trail = Arrival::new(self.audit.get(), id.as_bytes(), &parts, &info, None).identified(Some(&user));
-            let mut answer = match self.decide(|| self.permitted(&user, &parts, &info, false, trail.as_deref())).await {
+            let trail =
+                PendingRequest::new(self.audit.get(), id.as_bytes(), &parts, &info, None).identified(Some(&user));
+            let mut answer = match self
+                .recheck_if_stale(|| self.authorize_sender(&user, &parts, &info, false, trail.as_deref()))
+                .await
+            {
                 Err(status) => reply::status(&status),
                 Ok(user) => {
                     let call = Call { parts: &parts, info: &info, user, peer: None, client: None };
-                    audit::within(trail.clone(), self.within_bounds(&call, Upload::memory(body), None)).await
+                    audit::with_trail(trail.clone(), self.serve_with_timeout(&call, Upload::memory(body), None)).await
                 }
             };
             if let Some(trail) = trail {
                 self.audit_response(trail, &user.name, &mut answer).await;
             }
-            self.count(&parts.method, &info, &answer, started.elapsed());
+            self.record_metrics(&parts.method, &info, &answer, started.elapsed());
             let (head, body) = answer.into_parts();
             let body = body.collect().await.map_err(|error| bad(&error))?.to_bytes();
             Ok(http::Response::from_parts(head, body))
@@ -273,7 +281,7 @@ impl Gateway {
     }
 
     /// Applies the time limit, which includes the time in queues.
-    async fn within_bounds(
+    async fn serve_with_timeout(
         self: &Arc<Self>,
         call: &Call<'_>,
         body: Upload,
@@ -292,13 +300,15 @@ impl Gateway {
             Err(status) => return reply::status(&status),
         };
         // Boxed because it is large and would be copied with everything around it.
-        let mut work = Box::pin(self.with_seat(call, body, upgrade, long_running));
-        let answered = self.in_time(limit, in_turns(account(&call.client), work.as_mut())).await;
-        answered.unwrap_or_else(|| Err(Status::timeout(TOO_LATE))).unwrap_or_else(|status| reply::rejection(&status))
+        let mut work = Box::pin(self.serve_with_limits(call, body, upgrade, long_running));
+        let answered = self.run_with_timeout(limit, run_fairly(account(&call.client), work.as_mut())).await;
+        answered
+            .unwrap_or_else(|| Err(Status::timeout(TIMEOUT_MESSAGE)))
+            .unwrap_or_else(|status| reply::rejection(&status))
     }
 
     /// Applies the user's limits and flow control to the route.
-    async fn with_seat(
+    async fn serve_with_limits(
         self: &Arc<Self>,
         call: &Call<'_>,
         body: Upload,
@@ -314,20 +324,21 @@ impl Gateway {
             }
             Some(client) => {
                 let bytes = body.size().unwrap_or(usize::MAX).min(self.body_bytes_max);
-                _in_progress = Some(client.account.begin(bytes, self.flow.limits.wait).await?);
+                _in_progress = Some(client.account.begin_request(bytes, self.flow.limits.wait).await?);
             }
             None => {}
         }
-        let place = self.flow.ask(&call.user, &call.info.attributes(), call.mutates(), long_running).place().await?;
+        let place =
+            self.flow.request_seat(&call.user, &call.info.attributes(), call.mutates(), long_running).acquire().await?;
         let mut answer = self.route(call, body, upgrade).await;
-        place.name(answer.headers_mut());
+        place.add_headers(answer.headers_mut());
         stream_usage::hold(usage, &mut answer, call.peer);
         Ok(answer)
     }
 
     /// The result of `work` within `limit`. Without a leader, most work waits for one. After [`LEADERLESS_WAIT`], an
     /// error is better than keeping the client waiting.
-    async fn in_time<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    async fn run_with_timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         let mut left = limit;
         loop {
@@ -350,7 +361,7 @@ impl Gateway {
     ) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
             // A client that has just created a CRD looks for its kind in discovery.
-            self.definitions.caught_up().await;
+            self.definitions.wait_until_served().await;
         }
         let mut registry = self.machinery.registry();
         let mut backend = self.aggregator.backend(call.info);
@@ -361,23 +372,29 @@ impl Gateway {
         if backend.as_ref().map_or_else(|| call.info.resource.as_ref().is_some_and(unknown), |known| !known.available) {
             // Another master may know better. Without a leader, this member's own state has to do.
             let _ = self.machinery.barrier().await;
-            self.definitions.caught_up().await;
+            self.definitions.wait_until_served().await;
             (registry, backend) = (self.machinery.registry(), self.aggregator.backend(call.info));
         }
         if let Some(backend) = backend {
             let (peer, client) = (call.peer, call.client.as_ref());
-            let proxied =
-                Proxied { parts: call.parts, info: call.info, path: call.info.path, user: &call.user, peer, client };
+            let proxied = ProxyRequest {
+                parts: call.parts,
+                info: call.info,
+                path: call.info.path,
+                user: &call.user,
+                peer,
+                client,
+            };
             let proxying = Box::pin(self.proxy_aggregated(&backend, proxied, body, upgrade));
             return proxying.await.unwrap_or_else(|status| reply::status(&status));
         }
         if let Some(found) = &call.info.resource
             && let Some(kind) = registry.find(&found.group, &found.version, &found.resource)
         {
-            audit::with(|trail| trail.uses(&kind.compiled));
+            audit::with(|trail| trail.record_deprecation(&kind.compiled));
             match route::find(&kind.compiled, found, &call.parts.method, call.info.verb) {
                 Route::Object => {
-                    let reply = self.object(call, kind.clone(), found, body).await;
+                    let reply = self.serve_object(call, kind.clone(), found, body).await;
                     if call.info.verb != "watch" {
                         return reply;
                     }
@@ -408,12 +425,12 @@ impl Gateway {
             }
             if let Some(mut reply) = self.health.answer(path, &call.info.query, |live| self.store_is_healthy(live)) {
                 if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
-                    health::slow_down(&mut reply, peer.connection.anonymous_neighbors());
+                    health::set_poll_factor(&mut reply, peer.connection.anonymous_count());
                 }
                 return reply;
             }
             if path == leadership::PATH {
-                return self.leadership(&call.info.query, &call.user).await;
+                return self.serve_leadership(&call.info.query, &call.user).await;
             }
             // A cold route adds what only its owner knows.
             if path == "/metrics" && self.cold.find("GET", call.info).is_err() {
@@ -447,7 +464,13 @@ impl Gateway {
         if live { store.get(KeySpace::Cluster, b"/health", None).is_ok() } else { store.standing().serves }
     }
 
-    async fn object(&self, call: &Call<'_>, kind: Arc<KindEntry>, found: &ResourcePath<'_>, body: Upload) -> Reply {
+    async fn serve_object(
+        &self,
+        call: &Call<'_>,
+        kind: Arc<KindEntry>,
+        found: &ResourcePath<'_>,
+        body: Upload,
+    ) -> Reply {
         let request = match self.object_request(call, kind, found, body).await {
             Ok(request) => request,
             Err(status) => return reply::status(&status),
@@ -463,7 +486,7 @@ impl Gateway {
     async fn handle(&self, call: &Call<'_>, request: machinery::Request) -> Reply {
         let bytes = offload::object_bytes(&self.machinery, &request);
         let _writing = match account(&call.client) {
-            Some(account) if request.verb.mutates() => account.write(bytes).await,
+            Some(account) if request.verb.mutates() => account.begin_write(bytes).await,
             _ => None,
         };
         // A request that decodes nothing is never the slow one.
@@ -495,7 +518,7 @@ impl Gateway {
         for (name, value) in call.info.query.pairs() {
             options.set(name, value)?;
         }
-        options.term = self.decided_in(headers, &call.user)?;
+        options.term = self.required_term(headers, &call.user)?;
         options.turn = if verb == Verb::Watch { call.peer.map_or(0, |peer| peer.turn) } else { 0 };
         Ok(machinery::Request {
             verb,
@@ -522,8 +545,8 @@ impl Gateway {
                 reply
             }
             Response::Watch { content_type, mut watcher, warnings, .. } => {
-                watcher.encode_by(self.offload.worker(call.user.clone()));
-                let company = call.peer.map(|peer| peer.company.clone()).unwrap_or_default();
+                watcher.set_worker(self.offload.worker(call.user.clone()));
+                let company = call.peer.map(|peer| peer.pending_writes.clone()).unwrap_or_default();
                 let body = ReplyBody::Watch(Box::new(WatchBody::new(watcher, self.watches.clone(), company)));
                 let mut reply = reply(200, HeaderValue::from_static(content_type), body);
                 reply::warnings(&mut reply, &warnings);
@@ -556,7 +579,7 @@ impl Gateway {
             user: call.user.clone(),
             method: call.parts.method.as_str().to_owned(),
             path: call.info.path.to_owned(),
-            resource: call.info.resource.as_ref().map(ResourcePath::detached),
+            resource: call.info.resource.as_ref().map(ResourcePath::to_static),
             params,
             query: call.info.query.pairs().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             headers: headers

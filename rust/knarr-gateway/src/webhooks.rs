@@ -9,7 +9,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::SendRequest;
-use knarr_admission::{Place, Target};
+use knarr_admission::{Endpoint, Target};
 use knarr_base::BoxFuture;
 use knarr_machinery::{Machinery, Webhooks};
 use knarr_value::quote;
@@ -21,16 +21,16 @@ use crate::conn::tls;
 use crate::proxy::locate::{self, Address};
 
 /// Go's client keeps idle connections for 90 s, and its server keeps them indefinitely.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Unused connections that are kept in total.
 const IDLE_MAX: usize = 64;
 /// The largest response: the largest object, changed from its first to its last byte, in base64.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type Sender = SendRequest<Full<Bytes>>;
 
 /// Where to connect to, and the name in the certificate and in the URL.
-struct Way {
+struct Destination {
     address: Address,
     name: String,
     path: String,
@@ -48,12 +48,12 @@ struct Shared {
 }
 
 /// The caller of webhooks. It works on the runtime of the gateway, because requests may come from threads without one.
-pub(crate) struct Caller {
+pub(crate) struct WebhookClient {
     shared: Arc<Shared>,
     runtime: Handle,
 }
 
-impl Caller {
+impl WebhookClient {
     /// Must be called on the runtime.
     pub fn new(machinery: &Arc<Machinery>) -> Self {
         let shared = Shared { machinery: Arc::downgrade(machinery), idle: Mutex::default() };
@@ -61,7 +61,7 @@ impl Caller {
     }
 }
 
-impl Webhooks for Caller {
+impl Webhooks for WebhookClient {
     fn post(&self, target: Arc<Target>, body: Bytes, timeout: Duration) -> BoxFuture<Result<Bytes, String>> {
         let shared = Arc::clone(&self.shared);
         let called = self.runtime.spawn(async move {
@@ -82,8 +82,8 @@ impl Webhooks for Caller {
 /// The address of a webhook as errors show it.
 fn url(target: &Target) -> String {
     match &target.place {
-        Place::Url(url) => url.clone(),
-        Place::Service { namespace, name, port, path } => {
+        Endpoint::Url(url) => url.clone(),
+        Endpoint::Service { namespace, name, port, path } => {
             let slash = if path.starts_with('/') { "" } else { "/" };
             format!("https://{name}.{namespace}.svc:{port}{slash}{path}")
         }
@@ -105,7 +105,7 @@ fn refusal(code: StatusCode, body: &[u8]) -> String {
 
 impl Shared {
     async fn exchange(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
-        let way = self.way(target)?;
+        let way = self.resolve(target)?;
         let path =
             url.strip_prefix("https://").and_then(|rest| rest.find('/').map(|at| &rest[at..])).unwrap_or(&way.path);
         let request = || {
@@ -122,7 +122,7 @@ impl Shared {
                 return self.finish(target, sender, response).await;
             }
         }
-        let config = tls::trusting(&target.ca).map_err(|error| error.to_string())?;
+        let config = tls::config_with_ca(&target.ca).map_err(|error| error.to_string())?;
         let mut sender = outbound::connect(&way.address, &way.name, config).await?;
         let response = sender.send_request(request()?).await.map_err(|error| error.to_string())?;
         self.finish(target, sender, response).await
@@ -135,7 +135,7 @@ impl Shared {
         response: Response<Incoming>,
     ) -> Result<(StatusCode, Bytes), String> {
         let code = response.status();
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();
         let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
@@ -147,24 +147,24 @@ impl Shared {
     /// An unused connection to a webhook.
     fn take(&self, target: &Target) -> Option<Sender> {
         let mut idle = self.idle.lock();
-        idle.retain(|connection| connection.since.elapsed() < IDLE && !connection.sender.is_closed());
+        idle.retain(|connection| connection.since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
         let at = idle.iter().rposition(|connection| *connection.target == *target)?;
         Some(idle.swap_remove(at).sender)
     }
 
-    fn way(&self, target: &Target) -> Result<Way, String> {
+    fn resolve(&self, target: &Target) -> Result<Destination, String> {
         match &target.place {
-            Place::Service { namespace, name, port, path } => {
+            Endpoint::Service { namespace, name, port, path } => {
                 let machinery = self.machinery.upgrade().ok_or("the server is stopping")?;
                 let address = locate::service(&machinery, namespace, name, *port)?;
-                Ok(Way { address, name: format!("{name}.{namespace}.svc"), path: path.clone() })
+                Ok(Destination { address, name: format!("{name}.{namespace}.svc"), path: path.clone() })
             }
-            Place::Url(url) => {
-                let url = knarr_cel::url::reference(url)?;
+            Endpoint::Url(url) => {
+                let url = knarr_cel::url::parse_reference(url)?;
                 let port = if url.port().is_empty() { Ok(443) } else { url.port().parse() };
                 let port = port.map_err(|_| format!("invalid port {}", quote(url.port())))?;
                 let host = url.hostname().to_owned();
-                Ok(Way { address: Address { host: host.clone(), port }, name: host, path: url.escaped_path() })
+                Ok(Destination { address: Address { host: host.clone(), port }, name: host, path: url.escaped_path() })
             }
         }
     }
@@ -176,7 +176,7 @@ mod tests {
 
     #[test]
     fn errors_show_where_a_webhook_is() {
-        let place = Place::Service { namespace: "a".into(), name: "b".into(), port: 443, path: "x".into() };
+        let place = Endpoint::Service { namespace: "a".into(), name: "b".into(), port: 443, path: "x".into() };
         assert_eq!(url(&Target { place, ca: Vec::new() }), "https://b.a.svc:443/x");
     }
 }

@@ -12,15 +12,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
-use knarr_gateway::forwarder::{Forwarder, Patience};
+use knarr_gateway::forwarder::{Forwarder, Timeouts};
 use knarr_gateway::readiness::Group;
 use knarr_gateway::{health, listen, tls};
 use tokio::sync::watch;
 
 use crate::support::Pki;
 
-const PATIENCE: Patience =
-    Patience { pause: Duration::from_millis(20), silence: Duration::from_secs(1), trial: Duration::from_secs(1) };
+const PATIENCE: Timeouts =
+    Timeouts { pause: Duration::from_millis(20), silence: Duration::from_secs(1), trial: Duration::from_secs(1) };
 
 /// A master. `code` is its response to /readyz; 0 for no response at all.
 struct Master {
@@ -66,7 +66,7 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
 
 /// A forwarder to these masters, and its address.
 fn forwarder(pki: &Pki, own: Option<SocketAddr>, masters: &[&Master]) -> (Forwarder, SocketAddr) {
-    let trusting = tls::trusting(pki.ca.as_bytes()).expect("a CA");
+    let trusting = tls::config_with_ca(pki.ca.as_bytes()).expect("a CA");
     let made = Forwarder::new(trusting, own, PATIENCE);
     made.set_masters(masters.iter().map(|master| master.address).collect());
     let listener = listen::bind("127.0.0.1:0".parse().unwrap()).expect("a port");
@@ -109,7 +109,7 @@ async fn ask(pki: &Pki, at: SocketAddr) -> (u16, Sender) {
 }
 
 async fn ask_once(pki: &Pki, at: SocketAddr) -> Option<(u16, Sender)> {
-    let connector = tokio_rustls::TlsConnector::from(tls::trusting(pki.ca.as_bytes()).expect("a CA"));
+    let connector = tokio_rustls::TlsConnector::from(tls::config_with_ca(pki.ca.as_bytes()).expect("a CA"));
     let tcp = tokio::net::TcpStream::connect(at).await.expect("the forwarder listens");
     let stream = connector.connect(rustls::pki_types::ServerName::from(at.ip()), tcp).await.ok()?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;

@@ -54,7 +54,7 @@ async fn a_master_without_a_leader_responds_with_a_timeout() {
     let admin = second.admin();
     assert_eq!(admin.ask("POST", CONFIGMAPS, &[JSON], &configmap("one")).await.0, 201);
     assert_eq!(admin.ask("GET", "/readyz/etcd", &[], "").await, (200, "ok".to_owned()));
-    member.stand(|standing| standing.serves = false);
+    member.update_status(|standing| standing.serves = false);
     let (code, checks) = admin.ask("GET", "/readyz", &[], "").await;
     assert!(code == 500 && checks.contains("[-]etcd failed: reason withheld\n"), "{checks}");
     assert_eq!(admin.ask("GET", "/livez", &[], "").await.0, 200);
@@ -90,7 +90,7 @@ async fn who_runs_beside_a_server_hears_whether_it_leads() {
     });
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert!(!waiting.is_finished());
-    member.stand(|standing| standing.leads = true);
+    member.update_status(|standing| standing.leads = true);
     let news = tokio::time::timeout(Duration::from_secs(120), waiting).await.expect("a change").expect("an answer");
     assert_eq!(news, "{\"term\":1,\"revision\":2}\n");
     let told = next_piece(&mut watch).await;

@@ -98,10 +98,10 @@ async fn cri_exec(listener: TcpListener) {
                     session.ping();
                 }
                 Event::Data { data, .. } => {
-                    session.data(streams["stdout"], &data);
+                    session.send_data(streams["stdout"], &data);
                 }
                 Event::Fin { .. } => {
-                    session.data(streams["error"], exit_status(7).as_bytes());
+                    session.send_data(streams["error"], exit_status(7).as_bytes());
                     streams.values().copied().for_each(|stream| session.finish(stream));
                 }
                 _ => {}
@@ -335,12 +335,12 @@ async fn cri_forward(listener: TcpListener) {
                     let text = |name| headers.get(name).expect("a header").to_owned();
                     streams.insert((text("port"), text("streamtype")), stream);
                     if (text("port"), text("streamtype")) == ("81".to_owned(), "data".to_owned()) {
-                        session.data(streams[&("81".to_owned(), "error".to_owned())], b"nobody listens");
+                        session.send_data(streams[&("81".to_owned(), "error".to_owned())], b"nobody listens");
                         session.finish(stream);
                     }
                 }
                 Event::Data { stream, data } => {
-                    session.data(stream, &data);
+                    session.send_data(stream, &data);
                     if data.ends_with(b"end") {
                         session.finish(stream);
                     }

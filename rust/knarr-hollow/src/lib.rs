@@ -23,10 +23,10 @@ mod tracker;
 mod watch;
 mod watches;
 
-pub use nodes::{Nodes, Plan};
-pub use requests::{Shots, Volley};
+pub use nodes::{NodeOptions, Nodes};
+pub use requests::{RequestPlan, RequestRun};
 pub use sample::{Failure, Sample};
 pub use template::Template;
-pub use tracker::{Start, Track, Until};
-pub use watch::Figures;
+pub use tracker::{PodStartup, TargetState, Tracker};
+pub use watch::WatchStats;
 pub use watches::Watches;

@@ -20,7 +20,7 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The requests to send: one for each number.
-pub struct Shots {
+pub struct RequestPlan {
     pub method: Method,
     /// The paths, which the requests use round-robin.
     pub paths: Vec<Template>,
@@ -30,20 +30,20 @@ pub struct Shots {
     /// Requests to start per second.
     pub rate: f64,
     /// Maximum number of concurrent requests.
-    pub together: usize,
+    pub concurrency: usize,
     /// Deletes each created object after this time: the paths, as above, and the body.
     pub delete: Option<(Duration, Vec<Template>, Template)>,
 }
 
 /// A running series of requests. Dropping it cancels the rest.
-pub struct Volley {
+pub struct RequestRun {
     state: Arc<State>,
     task: AbortHandle,
 }
 
 struct State {
     client: Client,
-    shots: Shots,
+    shots: RequestPlan,
     permits: Semaphore,
     samples: Samples,
     begun: AtomicUsize,
@@ -53,22 +53,22 @@ struct State {
     probe_lock: tokio::sync::Mutex<()>,
 }
 
-impl Drop for Volley {
+impl Drop for RequestRun {
     fn drop(&mut self) {
         self.cancel();
     }
 }
 
-impl Volley {
+impl RequestRun {
     pub fn cancel(&self) {
         self.task.abort();
     }
 
     /// Must be called inside a runtime.
-    pub fn new(client: Client, shots: Shots) -> Self {
+    pub fn new(client: Client, shots: RequestPlan) -> Self {
         let state = Arc::new(State {
             client,
-            permits: Semaphore::new(shots.together),
+            permits: Semaphore::new(shots.concurrency),
             shots,
             samples: Samples::default(),
             begun: AtomicUsize::new(0),
@@ -80,21 +80,21 @@ impl Volley {
         Self { state, task }
     }
 
-    pub fn begun(&self) -> usize {
+    pub fn started_count(&self) -> usize {
         self.state.begun.load(Ordering::Relaxed)
     }
 
     /// Whether every request has its result. Check this before calling `take`, so that you miss none.
-    pub fn ended(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.state.ended.load(Ordering::Acquire)
     }
 
     /// How long the server has not responded.
-    pub fn silence(&self) -> Duration {
+    pub fn downtime(&self) -> Duration {
         self.state.down_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    pub fn take(&self) -> Vec<Sample> {
+    pub fn take_samples(&self) -> Vec<Sample> {
         self.state.samples.take()
     }
 }
@@ -121,7 +121,7 @@ impl State {
     /// Sends the request for a number, whose permit is already acquired, and the deletion that follows.
     async fn run_request(self: Arc<Self>, number: u32) {
         let permit = Permit(&self.permits);
-        let Shots { method, paths, body, content_type, delete, .. } = &self.shots;
+        let RequestPlan { method, paths, body, content_type, delete, .. } = &self.shots;
         let path = paths[number as usize % paths.len()].fill(number);
         let first =
             Call { content_type: content_type.clone(), ..call(method.clone(), path, body.fill(number), TIMEOUT) };
@@ -140,7 +140,7 @@ impl State {
         let took = began.elapsed();
         let outcome = sent.map(|answer| revision_in(&answer.body));
         let (done, lost) = (outcome.is_ok(), matches!(outcome, Err(Failure { code: 0, .. })));
-        self.samples.add(Sample { number, again, began, took, outcome });
+        self.samples.add(Sample { number, is_deletion: again, began, took, outcome });
         if lost {
             self.wait_for_server(began).await;
         }

@@ -19,7 +19,7 @@ pub struct Sample {
     /// The number of the object or node.
     pub number: u32,
     /// Whether this is the deletion that follows a creation.
-    pub again: bool,
+    pub is_deletion: bool,
     pub began: Instant,
     pub took: Duration,
     /// The response's revision, or 0 if it has none.

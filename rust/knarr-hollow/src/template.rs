@@ -18,7 +18,7 @@ impl Template {
     }
 
     /// Returns this template with `text` in front of it.
-    pub fn behind(&self, text: &str) -> Self {
+    pub fn with_prefix(&self, text: &str) -> Self {
         let mut parts = self.0.to_vec();
         parts[0] = format!("{text}{}", parts[0]).into();
         Self(parts.into())
@@ -44,7 +44,7 @@ mod tests {
     fn every_mark_becomes_the_number() {
         assert_eq!(Template::new("/pods/$N?a=$N").fill(7), "/pods/7?a=7");
         assert_eq!(Template::new("{}").fill(7), "{}");
-        assert_eq!(Template::new("$N").behind("a").fill(7), "a7");
+        assert_eq!(Template::new("$N").with_prefix("a").fill(7), "a7");
     }
 
     #[test]

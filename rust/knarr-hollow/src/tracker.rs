@@ -123,7 +123,7 @@ fn is_settled(kind: &str, object: &Object<'_>) -> bool {
 
 /// The state that a caller waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Until {
+pub enum TargetState {
     /// The objects are in their desired state.
     Ready,
     /// The pods have a node.
@@ -133,7 +133,7 @@ pub enum Until {
 
 /// The startup of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Start {
+pub struct PodStartup {
     pub key: String,
     /// Whether a controller created the pod.
     pub owned: bool,
@@ -155,11 +155,11 @@ struct Entry {
 
 impl Entry {
     /// `least` is the minimum revision that counts as Ready.
-    fn has_reached(&self, until: Until, least: u64) -> bool {
+    fn has_reached(&self, until: TargetState, least: u64) -> bool {
         match until {
-            Until::Gone => false,
-            Until::Bound => self.bound,
-            Until::Ready => self.settled && self.revision >= least,
+            TargetState::Gone => false,
+            TargetState::Bound => self.bound,
+            TargetState::Ready => self.settled && self.revision >= least,
         }
     }
 }
@@ -170,8 +170,8 @@ struct TrackerState {
     /// The awaited keys that have not reached `until` yet, with the minimum revision that counts.
     wanted: HashMap<String, u64, FixedState>,
     /// The awaited state; None until the first call of `missing`.
-    until: Option<Until>,
-    starts: Vec<Start>,
+    until: Option<TargetState>,
+    starts: Vec<PodStartup>,
     round: u32,
     synced: bool,
 }
@@ -200,19 +200,19 @@ impl TrackerState {
         }
         if kind == "Pod" && entry.settled && !entry.started {
             entry.started = true;
-            self.starts.push(Start { key, owned: entry.owned, shown: entry.shown, ready: Some(now) });
+            self.starts.push(PodStartup { key, owned: entry.owned, shown: entry.shown, ready: Some(now) });
         }
     }
 
     fn remove(&mut self, kind: &str, key: &str) {
-        if self.until == Some(Until::Gone) {
+        if self.until == Some(TargetState::Gone) {
             self.wanted.remove(key);
         }
         if let Some(entry) = self.entries.remove(key)
             && kind == "Pod"
             && !entry.started
         {
-            self.starts.push(Start { key: key.to_owned(), owned: entry.owned, shown: entry.shown, ready: None });
+            self.starts.push(PodStartup { key: key.to_owned(), owned: entry.owned, shown: entry.shown, ready: None });
         }
     }
 
@@ -225,20 +225,20 @@ impl TrackerState {
         self.synced = true;
     }
 
-    fn want(&mut self, keys: impl IntoIterator<Item = (String, u64)>) {
+    fn set_awaited(&mut self, keys: impl IntoIterator<Item = (String, u64)>) {
         self.wanted = keys.into_iter().collect();
         self.until = None;
     }
 
     /// The first call looks at every key. After that, changes keep the count up to date: looking at 300,000 keys
     /// several times a second would take a third of a core.
-    fn missing(&mut self, until: Until) -> usize {
+    fn missing(&mut self, until: TargetState) -> usize {
         if self.until != Some(until) {
             self.until = Some(until);
             let entries = &self.entries;
             self.wanted.retain(|key, least| match entries.get(key.as_str()) {
                 Some(entry) => !entry.has_reached(until, *least),
-                None => until != Until::Gone,
+                None => until != TargetState::Gone,
             });
         }
         self.wanted.len()
@@ -246,18 +246,18 @@ impl TrackerState {
 }
 
 /// Tracks the objects of one collection until it is dropped.
-pub struct Track {
+pub struct Tracker {
     known: Arc<Mutex<TrackerState>>,
     task: AbortHandle,
 }
 
-impl Drop for Track {
+impl Drop for Tracker {
     fn drop(&mut self) {
         self.cancel();
     }
 }
 
-impl Track {
+impl Tracker {
     pub fn cancel(&self) {
         self.task.abort();
     }
@@ -275,31 +275,31 @@ impl Track {
     }
 
     /// Sets the objects that `missing` counts, each as NAMESPACE/NAME with the minimum revision that counts.
-    pub fn want(&self, keys: Vec<(String, u64)>) {
-        self.known.lock().want(keys);
+    pub fn set_awaited(&self, keys: Vec<(String, u64)>) {
+        self.known.lock().set_awaited(keys);
     }
 
     /// How many of the awaited objects have not reached `until` yet.
-    pub fn missing(&self, until: Until) -> usize {
+    pub fn missing(&self, until: TargetState) -> usize {
         self.known.lock().missing(until)
     }
 
     /// The number of objects.
-    pub fn there(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.known.lock().entries.len()
     }
 
     /// Pods that are not Ready yet.
-    pub fn waiting(&self) -> Vec<Start> {
+    pub fn waiting(&self) -> Vec<PodStartup> {
         let known = self.known.lock();
         let waiting = known.entries.iter().filter(|(_, entry)| !entry.started);
         waiting
-            .map(|(key, entry)| Start { key: key.clone(), owned: entry.owned, shown: entry.shown, ready: None })
+            .map(|(key, entry)| PodStartup { key: key.clone(), owned: entry.owned, shown: entry.shown, ready: None })
             .collect()
     }
 
     /// Pods that became Ready or were deleted since the last call.
-    pub fn starts(&self) -> Vec<Start> {
+    pub fn take_startups(&self) -> Vec<PodStartup> {
         std::mem::take(&mut self.known.lock().starts)
     }
 }
@@ -425,19 +425,19 @@ mod tests {
             format!(r#"{{"metadata":{{"namespace":"n","name":"a","resourceVersion":"{revision}"}},{rest}}}"#)
         };
         let ready = r#""spec":{"nodeName":"x"},"status":{"conditions":[{"type":"Ready","status":"True"}]}"#;
-        let want = |known: &mut TrackerState, revision| known.want([("n/a".to_owned(), revision)]);
+        let want = |known: &mut TrackerState, revision| known.set_awaited([("n/a".to_owned(), revision)]);
         want(&mut known, 3);
-        assert_eq!(known.missing(Until::Ready), 1);
+        assert_eq!(known.missing(TargetState::Ready), 1);
         known.put("Pod", &object(&pod(2, ready)), now);
-        assert_eq!((known.missing(Until::Ready), known.starts.len()), (1, 1));
+        assert_eq!((known.missing(TargetState::Ready), known.starts.len()), (1, 1));
         known.put("Pod", &object(&pod(3, ready)), now);
-        assert_eq!((known.missing(Until::Ready), known.starts.len()), (0, 1));
+        assert_eq!((known.missing(TargetState::Ready), known.starts.len()), (0, 1));
         want(&mut known, 0);
-        assert_eq!(known.missing(Until::Bound), 0);
+        assert_eq!(known.missing(TargetState::Bound), 0);
         want(&mut known, 0);
-        assert_eq!(known.missing(Until::Gone), 1);
+        assert_eq!(known.missing(TargetState::Gone), 1);
         known.round += 1;
         known.sweep("Pod");
-        assert_eq!((known.missing(Until::Gone), known.starts.len()), (0, 1));
+        assert_eq!((known.missing(TargetState::Gone), known.starts.len()), (0, 1));
     }
 }

@@ -28,14 +28,14 @@ const LIFETIME_MIN: Duration = Duration::from_secs(1);
 
 /// The state that many watches share.
 #[derive(Debug)]
-pub struct Figures {
+pub struct WatchStats {
     watching: AtomicUsize,
     changes: AtomicU64,
     pub(crate) samples: Samples,
     opening: Semaphore,
 }
 
-impl Figures {
+impl WatchStats {
     /// together: how many watches may be opened at the same time.
     pub fn new(together: usize) -> Self {
         let opening = Semaphore::new(together);
@@ -74,7 +74,7 @@ pub struct Watch {
     pub client: Client,
     pub path: Arc<Template>,
     pub number: u32,
-    pub figures: Arc<Figures>,
+    pub figures: Arc<WatchStats>,
     /// Whether to record a sample each time it is opened.
     pub measured: bool,
     /// The revision to begin after; 0: with the existing objects.
@@ -93,13 +93,13 @@ pub trait Listener: Send {
 }
 
 /// For watches that only have to exist; ignores the events.
-pub struct Nobody;
+pub struct NullListener;
 
-impl Listener for Nobody {}
+impl Listener for NullListener {}
 
 impl Watch {
     /// Keeps it open until dropped.
-    pub async fn hold(self, mut listener: impl Listener) {
+    pub async fn run(self, mut listener: impl Listener) {
         let mut revision = self.from;
         let mut pause = PAUSE_FIRST;
         loop {
@@ -132,7 +132,7 @@ impl Watch {
                 Err(Failure { code: 410, .. }) => revision = 0,
                 Err(_) => {}
             }
-            tokio::time::sleep(pause.mul_f64(1.0 + chance(1000) as f64 / 1000.0)).await;
+            tokio::time::sleep(pause.mul_f64(1.0 + random_below(1000) as f64 / 1000.0)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
@@ -149,7 +149,7 @@ impl Watch {
         let _permit = self.figures.opening.acquire().await;
         let mut path = self.path.fill(self.number);
         path.push(if path.contains('?') { '&' } else { '?' });
-        let seconds = WATCH_SECONDS + chance(WATCH_SECONDS);
+        let seconds = WATCH_SECONDS + random_below(WATCH_SECONDS);
         path.push_str("watch=true&allowWatchBookmarks=true");
         path.push_str(&format!("&timeoutSeconds={seconds}&resourceVersion={revision}"));
         let began = Instant::now();
@@ -160,7 +160,7 @@ impl Watch {
         };
         if self.measured {
             let outcome = opened.as_ref().map(|_| 0).map_err(Clone::clone);
-            let sample = Sample { number: self.number, again: false, began, took: began.elapsed(), outcome };
+            let sample = Sample { number: self.number, is_deletion: false, began, took: began.elapsed(), outcome };
             self.figures.samples.add(sample);
         }
         opened
@@ -168,7 +168,7 @@ impl Watch {
 }
 
 /// A random number below `below`.
-pub(crate) fn chance(below: u64) -> u64 {
+pub(crate) fn random_below(below: u64) -> u64 {
     use std::hash::{BuildHasher, RandomState};
     RandomState::new().hash_one(0) % below
 }

@@ -9,14 +9,14 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::Template;
 use crate::sample::Sample;
-use crate::watch::{Figures, Nobody, Watch};
+use crate::watch::{NullListener, Watch, WatchStats};
 
 /// Maximum number of watches that are opened at the same time.
 const CONCURRENCY_MAX: usize = 256;
 
 /// A set of watches, which stay open until it is dropped.
 pub struct Watches {
-    figures: Arc<Figures>,
+    figures: Arc<WatchStats>,
     begun: Arc<AtomicUsize>,
     task: AbortHandle,
 }
@@ -34,7 +34,7 @@ impl Watches {
 
     /// paths: those of collections, used in turn. rate: watches to open per second. Must be called inside a runtime.
     pub fn new(client: Client, paths: &[Template], count: u32, rate: f64) -> Self {
-        let figures = Arc::new(Figures::new(CONCURRENCY_MAX));
+        let figures = Arc::new(WatchStats::new(CONCURRENCY_MAX));
         let begun = Arc::new(AtomicUsize::new(0));
         let paths: Vec<_> = paths.iter().cloned().map(Arc::new).collect();
         let (own, counter) = (figures.clone(), begun.clone());
@@ -47,7 +47,7 @@ impl Watches {
                 let path = paths[number as usize % paths.len()].clone();
                 let (client, figures) = (client.clone(), own.clone());
                 let watch = Watch { client, path, number, figures, measured: true, from: 0, moved: None };
-                held.spawn(watch.hold(Nobody));
+                held.spawn(watch.run(NullListener));
                 counter.fetch_add(1, Ordering::Relaxed);
             }
             while held.join_next().await.is_some() {}
@@ -55,16 +55,16 @@ impl Watches {
         Self { figures, begun, task: task.abort_handle() }
     }
 
-    pub fn begun(&self) -> usize {
+    pub fn started_count(&self) -> usize {
         self.begun.load(Ordering::Relaxed)
     }
 
-    pub fn figures(&self) -> &Figures {
+    pub fn stats(&self) -> &WatchStats {
         &self.figures
     }
 
     /// One sample for each time that a watch was opened.
-    pub fn take(&self) -> Vec<Sample> {
+    pub fn take_samples(&self) -> Vec<Sample> {
         self.figures.samples.take()
     }
 }

@@ -86,7 +86,7 @@ impl Group {
         until("all members vote", || {
             self.up().iter().all(|store| {
                 let (membership, _) = store.members();
-                membership.ids_of_voters().len() == membership.members.len() && store.standing().serves
+                membership.voter_ids().len() == membership.members.len() && store.standing().serves
             })
         })
         .await;
@@ -210,7 +210,7 @@ async fn a_member_of_a_large_store_returns_without_a_snapshot_and_serves_once_it
     }
     group.equal().await;
     group.stores[away].take().unwrap().close();
-    until("it counts as gone", || writer.members().1.iter().any(|member| !member.heard)).await;
+    until("it counts as gone", || writer.members().1.iter().any(|member| !member.is_active)).await;
     let mut last = writer.revision(SPACE);
     for key in (0..80).cycle().take(200) {
         last = write(key).await; // 20 MB: more than is kept in any case
@@ -233,10 +233,10 @@ async fn members_are_removed_for_ever_and_without_a_majority_nothing_is_served()
     let other = group.stores[(leader + 1) % 3].as_ref().unwrap().clone();
     assert_eq!(other.remove_member(MemberId(9)).await, Err(MembershipError::Unknown { id: MemberId(9) }));
     let taken = other.add_member("m0", "127.0.0.1:1").await;
-    assert!(matches!(taken, Err(MembershipError::Taken { .. })), "{taken:?}");
+    assert!(matches!(taken, Err(MembershipError::NameInUse { .. })), "{taken:?}");
     other.remove_member(id).await.unwrap();
     let removed = group.stores[leader].as_ref().unwrap().clone();
-    until("it knows that it is removed", || removed.removed()).await;
+    until("it knows that it is removed", || removed.was_removed()).await;
     other.txn(put(SPACE, "a", "1")).await.unwrap();
     group.stores[leader].take().unwrap().close();
     // Two members are left; one alone is not a majority.

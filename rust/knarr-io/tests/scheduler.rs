@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use knarr_base::{BoxFuture, SeededRng, Term, User};
 use knarr_io::SystemClock;
-use knarr_io::scheduler::{Bind, SchedulerOptions, SchedulerThread, Wiring};
+use knarr_io::scheduler::{Bind, SchedulerOptions, SchedulerThread, ServerParts};
 use knarr_machinery::{Accept, Machinery, NoHooks, Options, Parts, Request, Response, Verb};
 use knarr_schema::CompiledKind;
 use knarr_store::{MemoryMember, MemoryStore, Store};
@@ -55,7 +55,7 @@ impl Master {
             assert!(!fails, "a bug that a test put here");
             binder.create_many(term, ("", "pods"), "binding", &Arc::default(), bindings)
         });
-        let scheduler = SchedulerThread::start(Wiring {
+        let scheduler = SchedulerThread::start(ServerParts {
             options: SchedulerOptions::default(),
             machinery: machinery.clone(),
             api: Arc::new(machinery.clone()),
@@ -119,9 +119,9 @@ async fn a_follower_waits_and_a_new_leader_binds() {
     let master = Master::start(member.clone(), 0);
     master.begin().await;
     assert!(!master.binds("first", Duration::from_millis(300)).await, "another leads");
-    member.stand(|standing| standing.leads = true);
+    member.update_status(|standing| standing.leads = true);
     assert!(master.binds("first", DEADLINE).await);
-    member.stand(|standing| standing.leads = false);
+    member.update_status(|standing| standing.leads = false);
     master.pod("second").await;
     assert!(!master.binds("second", Duration::from_millis(300)).await, "another leads again");
 }

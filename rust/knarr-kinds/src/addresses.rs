@@ -8,7 +8,7 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
-pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(cidr_warnings))], ..Natives::NONE };
+pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(warn_about_cidr))], ..Natives::NONE };
 
 const OBSOLETE: &str = "will be considered invalid in a future Kubernetes release";
 
@@ -27,11 +27,11 @@ pub fn warn_about_ip(text: &str, path: &Path<'_>, lines: &mut Vec<FieldError>) {
     lines.push(FieldError::invalid(path.text(), Value::Null, words));
 }
 
-pub fn ip_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+pub fn warn_about_ip_field(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     warn_about_ip(scope.value.as_str().unwrap_or(""), scope.path, lines);
 }
 
-fn cidr_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_cidr(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     let Some((given, length)) = text.split_once('/') else { return };
     let (Some(address), Ok(prefix)) = (formats::parse_ip_sloppy(given), length.parse::<u32>()) else { return };

@@ -10,25 +10,25 @@ use knarr_cel::{Type, escape};
 use knarr_schema::custom::jsonpath::JsonPath;
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::selector::Selector;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats, metadata};
 use knarr_value::Value;
 
-use crate::match_conditions::{check, compile, refusal};
+use crate::match_conditions::{check, compile, to_field_error};
 use crate::{go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("paramKind", Rule::Plain(param_kind)),
-        ("paramRef", Rule::Plain(param_ref)),
-        ("policyExpressions", Rule::Plain(expressions)),
-        ("policyFieldRef", Rule::Plain(field_ref)),
-        ("validationActions", Rule::Plain(actions)),
+        ("paramKind", Rule::Plain(validate_param_kind)),
+        ("paramRef", Rule::Plain(validate_param_ref)),
+        ("policyExpressions", Rule::Plain(validate_expressions)),
+        ("policyFieldRef", Rule::Plain(validate_field_ref)),
+        ("validationActions", Rule::Plain(validate_actions)),
     ],
-    cells: &[("policy.params", shown_kind), ("policybinding.params", shown_ref)],
+    cells: &[("policy.params", param_kind_cell), ("policybinding.params", param_ref_cell)],
     ..Natives::NONE
 };
 
@@ -38,7 +38,7 @@ const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_BYTES_MAX: usize = 5 * 1024;
 
 /// `spec.paramKind`: group, version and kind.
-fn param_kind(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_param_kind(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (api_version, kind) = (scope.text("apiVersion"), scope.text("kind"));
     let path = scope.path.child("apiVersion");
     let (group, version) = match api_version.split_once('/') {
@@ -71,18 +71,19 @@ fn param_kind(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn part<'v>(of: &'v Value, name: &str) -> &'v Value {
+fn field_or_null<'v>(of: &'v Value, name: &str) -> &'v Value {
     of.get(name).unwrap_or(&NULL)
 }
 
 /// Checks a whole policy: all of its expressions, in an environment that grows with each variable.
-fn expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
-    let old = scope.old.map(|old| part(old, "spec"));
-    let unchanged = |name: &str| old.is_some_and(|old| same(part(old, name), part(spec, name)));
-    let plain = Environment::new(!part(spec, "paramKind").is_null());
+    let old = scope.old.map(|old| field_or_null(old, "spec"));
+    let unchanged =
+        |name: &str| old.is_some_and(|old| semantic_eq(field_or_null(old, name), field_or_null(spec, name)));
+    let plain = Environment::new(!field_or_null(spec, "paramKind").is_null());
     if !(unchanged("paramKind") && unchanged("matchConditions")) {
-        check(part(spec, "matchConditions"), &plain, &path.field("matchConditions"), errors);
+        check(field_or_null(spec, "matchConditions"), &plain, &path.field("matchConditions"), errors);
     }
     let (mut environment, mut variables) = (plain, Variables::default());
     let declared = list(spec, "variables");
@@ -101,7 +102,7 @@ fn expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if source.trim().is_empty() {
             errors.push(FieldError::required(here.child("expression"), "expression is not specified"));
         } else if let Err(error) = &variables.add(name, source, &mut environment).expression {
-            errors.push(refusal(source, error, here.child("expression")));
+            errors.push(to_field_error(source, error, here.child("expression")));
         }
     }
     let (validations, annotations) = (list(spec, "validations"), list(spec, "auditAnnotations"));
@@ -114,7 +115,7 @@ fn expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let here = path.field("validations");
     for (index, one) in validations.iter().enumerate() {
-        validation(one, &environment, &here.index(index), errors);
+        check_validation(one, &environment, &here.index(index), errors);
     }
     let here = path.field("auditAnnotations");
     if annotations.len() > ANNOTATIONS_MAX {
@@ -126,7 +127,7 @@ fn expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut keys = BTreeSet::new();
     for (index, one) in annotations.iter().enumerate() {
         let here = here.index(index);
-        annotation(one, metadata::name(scope.value), &environment, &here, errors);
+        validate_audit_annotation(one, metadata::name(scope.value), &environment, &here, errors);
         if !keys.insert(text(one, "key")) {
             errors.push(FieldError::duplicate(here.child("key"), text(one, "key")));
         }
@@ -139,7 +140,7 @@ fn is_identifier(name: &str) -> bool {
         && !escape::is_reserved(name)
 }
 
-fn validation(one: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn check_validation(one: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let (source, message, computed) = (text(one, "expression"), text(one, "message"), text(one, "messageExpression"));
     const EMPTY: &str = "must be non-empty if specified";
     if source.trim().is_empty() {
@@ -165,7 +166,13 @@ fn validation(one: &Value, environment: &Environment, path: &Path<'_>, errors: &
 }
 
 /// Validates an audit annotation, whose key is prefixed with the name `policy`.
-fn annotation(one: &Value, policy: &str, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_audit_annotation(
+    one: &Value,
+    policy: &str,
+    environment: &Environment,
+    path: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     let (key, source) = (text(one, "key"), text(one, "valueExpression"));
     if policy.is_empty() {
         errors.push(FieldError::invalid(path.child("key"), key, "requires metadata.name be non-empty"));
@@ -181,12 +188,12 @@ fn annotation(one: &Value, policy: &str, environment: &Environment, path: &Path<
     } else if trimmed.len() > ANNOTATION_BYTES_MAX {
         errors.push(FieldError::required(here, format!("must not exceed {ANNOTATION_BYTES_MAX} bytes in length")));
     } else if let Err(error) = environment.compile(trimmed, &[Type::Str, Type::Null]) {
-        errors.push(refusal(source, &error, here));
+        errors.push(to_field_error(source, &error, here));
     }
 }
 
 /// `spec.paramRef` of a binding: parameters by name or by labels.
-fn param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.text("name"), scope.path);
     let selected = !scope.get("selector").is_null();
     let exclusive = "name and selector are mutually exclusive";
@@ -217,7 +224,7 @@ fn param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// `spec.validationActions` of a binding.
-fn actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, action) in scope.value.as_list().unwrap_or_default().iter().enumerate() {
         let (action, place) = (action.as_str().unwrap_or(""), scope.path.index(index).text());
@@ -239,7 +246,7 @@ fn actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates the `fieldRef` of a type checking warning.
-fn field_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_field_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given = scope.value.as_str().unwrap_or("").trim();
     if given.is_empty() {
         errors.push(FieldError::required(scope.path.text(), ""));
@@ -250,19 +257,19 @@ fn field_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn shown_kind(row: &Row<'_>) -> Value {
+fn param_kind_cell(row: &Row<'_>) -> Value {
     match row.object.path(&["spec", "paramKind"]).filter(|kind| !kind.is_null()) {
         Some(kind) => format!("{}/{}", text(kind, "apiVersion"), text(kind, "kind")).into(),
         None => "<unset>".into(),
     }
 }
 
-fn shown_ref(row: &Row<'_>) -> Value {
+fn param_ref_cell(row: &Row<'_>) -> Value {
     let Some(given) = row.object.path(&["spec", "paramRef"]).filter(|given| !given.is_null()) else {
         return "<unset>".into();
     };
     match (text(given, "name"), text(given, "namespace"), given.get("selector")) {
-        ("", _, Some(selector @ Value::Map(_))) => shown_selector(selector).into(),
+        ("", _, Some(selector @ Value::Map(_))) => format_selector(selector).into(),
         ("", _, _) => "<unset>".into(),
         (name, "", _) => format!("*/{name}").into(),
         (name, namespace, _) => format!("{namespace}/{name}").into(),
@@ -270,7 +277,7 @@ fn shown_ref(row: &Row<'_>) -> Value {
 }
 
 /// A LabelSelector as Go's protobuf code writes it.
-fn shown_selector(selector: &Value) -> String {
+fn format_selector(selector: &Value) -> String {
     let labels = selector.get("matchLabels").and_then(Value::as_map).into_iter().flatten();
     let mut labels: Vec<String> =
         labels.map(|(key, value)| format!("{key}: {},", value.as_str().unwrap_or(""))).collect();

@@ -10,8 +10,8 @@ use knarr_value::{Value, value};
 use crate::text;
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("apiServiceName", Rule::Plain(name)), ("localCaBundle", Rule::Plain(local_ca_bundle))],
-    steps: &[("localAvailable", local_available)],
+    rules: &[("apiServiceName", Rule::Plain(validate_name)), ("localCaBundle", Rule::Plain(validate_local_ca_bundle))],
+    steps: &[("localAvailable", mark_local_available)],
     cells: &[("apiservice.service", service_cell), ("apiservice.available", available_cell)],
     ..Natives::NONE
 };
@@ -21,7 +21,7 @@ fn service(api_service: &Value) -> Option<&Value> {
 }
 
 /// Checks the object: its name is VERSION.GROUP.
-fn name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let object = scope.value;
     let required = format!("{}.{}", object.str_at(&["spec", "version"]), object.str_at(&["spec", "group"]));
     let name = object.str_at(&["metadata", "name"]);
@@ -32,7 +32,7 @@ fn name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks `spec.caBundle` of an APIService without a Service.
-fn local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let bytes = scope.value.as_str().unwrap_or_default().trim_end_matches('=').len() * 3 / 4;
     if bytes > 0 {
         let detail = "local APIServices may not have a caBundle";
@@ -41,7 +41,7 @@ fn local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// A new APIService without a Service is available at once.
-fn local_available(api_service: &mut Value, _old: Option<&Value>) {
+fn mark_local_available(api_service: &mut Value, _old: Option<&Value>) {
     if service(api_service).is_none() {
         let condition = value!({
             "type": "Available",

@@ -8,8 +8,8 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("signerName", Rule::Plain(signer_name))],
-    cells: &[("certificate.condition", condition), ("certificate.duration", duration)],
+    rules: &[("signerName", Rule::Plain(validate_signer_name))],
+    cells: &[("certificate.condition", condition_cell), ("certificate.duration", duration_cell)],
     ..Natives::NONE
 };
 
@@ -18,7 +18,7 @@ const DOMAIN_BYTES_MAX: usize = 253;
 const SIGNER_BYTES_MAX: usize = 571;
 
 /// `DOMAIN/PATH`. Source: kubernetes `pkg/apis/core/validation/names.go`.
-fn signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default();
     let invalid = |shown: &str, detail: &str| FieldError::invalid(scope.path.text(), shown, detail);
     let Some((domain, path)) = name.split_once('/').filter(|(_, path)| !path.contains('/')) else {
@@ -43,7 +43,7 @@ fn signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// `Approved,Issued`: the decision, then the result.
-fn condition(row: &Row<'_>) -> Value {
+fn condition_cell(row: &Row<'_>) -> Value {
     let conditions = row.object.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or(&[]);
     let has = |kind: &str| conditions.iter().any(|condition| condition.str_at(&["type"]) == kind);
     let mut shown = match (has("Denied"), has("Approved")) {
@@ -60,7 +60,7 @@ fn condition(row: &Row<'_>) -> Value {
     shown.into()
 }
 
-fn duration(row: &Row<'_>) -> Value {
+fn duration_cell(row: &Row<'_>) -> Value {
     let seconds = row.object.path(&["spec", "expirationSeconds"]).and_then(Value::as_i64);
     seconds.map_or_else(|| "<none>".to_owned(), human_duration).into()
 }

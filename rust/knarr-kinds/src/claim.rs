@@ -10,9 +10,9 @@ use knarr_value::{Quantity, Value};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("accessModes", Rule::Plain(access_modes)),
-        ("claimedStorage", Rule::Plain(storage)),
-        ("claimTemplateWarnings", Rule::Plain(template_warnings)),
+        ("accessModes", Rule::Plain(validate_access_modes)),
+        ("claimedStorage", Rule::Plain(validate_storage)),
+        ("claimTemplateWarnings", Rule::Plain(warn_about_template)),
     ],
     ..Natives::NONE
 };
@@ -28,7 +28,7 @@ const RESIZE_STATES: [&str; 5] = [
 ];
 
 /// Checks the list of modes; errors name the list.
-fn access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let modes: Vec<&str> = scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
     for mode in modes.iter().filter(|mode| !MODES.contains(mode)) {
         errors.push(FieldError::not_supported(scope.path.text(), *mode, &MODES));
@@ -40,10 +40,10 @@ fn access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks the spec: a claim must request storage.
-fn storage(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_storage(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let resources = scope.path.field("resources");
     let path = resources.key("storage").text();
-    match asked(scope.value, "requests") {
+    match storage_quantity(scope.value, "requests") {
         None => errors.push(FieldError::required(path, "")),
         Some(amount) if amount.is_negative() || amount.is_zero() => {
             errors.push(FieldError::invalid(path, amount.canonical(), "must be greater than zero"));
@@ -52,27 +52,27 @@ fn storage(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn asked(spec: &Value, list: &str) -> Option<Quantity> {
+fn storage_quantity(spec: &Value, list: &str) -> Option<Quantity> {
     Quantity::parse(spec.path(&["resources", list, "storage"])?.as_str()?).ok()
 }
 
 /// Checks a claim template of a StatefulSet: warns about fractions of a byte. Kubernetes omits `spec` from the path on
 /// create, and writes it `Spec` on update.
-fn template_warnings(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn warn_about_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let written = scope.path.field("Spec");
     let spec: &Path<'_> = if scope.old.is_some() { &written } else { scope.path };
     warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);
 }
 
 /// Checks the spec of a claim.
-pub fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     warn_about_fractions(scope.value, scope.path, lines);
 }
 
 pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<FieldError>) {
     let resources = path.field("resources");
     for list in ["requests", "limits"] {
-        if let Some(amount) = asked(spec, list).filter(|amount| !amount.is_integer()) {
+        if let Some(amount) = storage_quantity(spec, list).filter(|amount| !amount.is_integer()) {
             let detail = format!("fractional byte value {:?} is invalid, must be an integer", amount.canonical());
             lines.push(FieldError::invalid(resources.field(list).key("storage").text(), Value::Null, detail));
         }
@@ -80,28 +80,28 @@ pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<Field
 }
 
 /// Checks the status of a claim: its amounts, and the states of a resize.
-pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let entries = |field: &str| scope.get(field).as_map().into_iter().flatten();
     for (name, amount) in entries("capacity") {
-        not_negative(amount, &scope.path.field("capacity").key(name), errors);
+        validate_not_negative(amount, &scope.path.field("capacity").key(name), errors);
     }
     let path = scope.path.field("allocatedResourceStatuses");
     for (name, state) in entries("allocatedResourceStatuses") {
-        resource_name(name, &path, errors);
+        validate_resource_name(name, &path, errors);
         if !RESIZE_STATES.contains(&state.as_str().unwrap_or("")) {
             errors.push(FieldError::not_supported(path.text(), name.as_str(), &RESIZE_STATES));
         }
     }
     let path = scope.path.field("allocatedResources");
     for (name, amount) in entries("allocatedResources") {
-        if resource_name(name, &path, errors) {
-            not_negative(amount, &path.key(name), errors);
+        if validate_resource_name(name, &path, errors) {
+            validate_not_negative(amount, &path.key(name), errors);
         }
     }
 }
 
 /// Checks that the name is `storage` or a driver's own resource, and returns whether it is valid.
-fn resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> bool {
+fn validate_resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     errors.extend(formats::qualified_name(name).into_iter().map(|why| FieldError::invalid(path.text(), name, why)));
     if errors.len() == before && name != "storage" && (!name.contains('/') || name.contains("kubernetes.io/")) {
@@ -110,7 +110,7 @@ fn resource_name(name: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) -> b
     errors.len() == before
 }
 
-pub fn not_negative(amount: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_not_negative(amount: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(amount) = amount.as_str().and_then(|text| Quantity::parse(text).ok()).filter(Quantity::is_negative) {
         errors.push(FieldError::invalid(path.text(), amount.as_i64_ceil(), "must be a valid resource quantity"));
     }

@@ -1,7 +1,7 @@
 //! ConfigMap and Secret: size limits, keys that must not be in both maps, `immutable`, and `stringData`.
 
 use knarr_schema::library::Rule;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives};
@@ -9,12 +9,12 @@ use knarr_value::{Map, Value};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("dataSize", Rule::Plain(size)),
-        ("dataImmutable", Rule::Plain(immutable)),
-        ("secretType", Rule::Plain(secret_type)),
+        ("dataSize", Rule::Plain(validate_size)),
+        ("dataImmutable", Rule::Plain(validate_immutable)),
+        ("secretType", Rule::Plain(validate_secret_type)),
     ],
-    defaults: &[("stringData", string_data)],
-    cells: &[("configmap.data", config_map_data)],
+    defaults: &[("stringData", merge_string_data)],
+    cells: &[("configmap.data", config_map_data_cell)],
     ..Natives::NONE
 };
 
@@ -27,7 +27,7 @@ fn base64_len(text: &str) -> usize {
 }
 
 /// Checks the object. A Secret's `data` is base64, a ConfigMap's is text; `binaryData` is always base64.
-fn size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let secret = scope.value.get("type").is_some();
     let mut total = 0;
     for (field, encoded) in [("data", secret), ("binaryData", true)] {
@@ -53,7 +53,7 @@ fn size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks the object on update: an immutable object stays immutable, with the same data.
-fn immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     if old.get("immutable").and_then(Value::as_bool) != Some(true) {
         return;
@@ -63,14 +63,14 @@ fn immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::forbidden(scope.path.child("immutable"), detail));
     }
     for field in ["data", "binaryData"] {
-        if !same(scope.get(field), old.get(field).unwrap_or(&NULL)) {
+        if !semantic_eq(scope.get(field), old.get(field).unwrap_or(&NULL)) {
             errors.push(FieldError::forbidden(scope.path.child(field), detail));
         }
     }
 }
 
 /// Checks a Secret: its type requires certain keys.
-fn secret_type(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_secret_type(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     use base64::Engine;
     let path = scope.path.field("data");
     let value = |key: &str| scope.get("data").get(key).and_then(Value::as_str);
@@ -113,7 +113,7 @@ fn secret_type(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Converts a Secret's `stringData`, which is write-only, to base64 in `data`. Kubernetes does this while decoding,
 /// before field owners are determined.
-fn string_data(secret: &mut Value) {
+fn merge_string_data(secret: &mut Value) {
     use base64::Engine;
     let Some(map) = secret.as_map_mut() else { return };
     let Some(Value::Map(texts)) = map.remove("stringData") else { return };
@@ -131,7 +131,7 @@ fn string_data(secret: &mut Value) {
     map.insert("data", Value::Map(data));
 }
 
-fn config_map_data(row: &Row<'_>) -> Value {
+fn config_map_data_cell(row: &Row<'_>) -> Value {
     let len = |key: &str| row.object.get(key).and_then(Value::as_map).map_or(0, |m| m.len() as i64);
     (len("data") + len("binaryData")).into()
 }

@@ -1,17 +1,17 @@
 //! DaemonSet: how its pods are replaced, and the annotation with the generation of its template.
 
 use knarr_schema::library::Rule;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
 use knarr_value::Value;
 
 use crate::sort;
-use crate::workload::{bounds, number};
+use crate::workload::{number, validate_percent_bounds};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("daemonSetRollingUpdate", Rule::Plain(rolling_update))],
-    steps: &[("templateGeneration", template_generation)],
+    rules: &[("daemonSetRollingUpdate", Rule::Plain(validate_rolling_update))],
+    steps: &[("templateGeneration", update_template_generation)],
     ..Natives::NONE
 };
 
@@ -19,8 +19,8 @@ pub const NATIVES: Natives = Natives {
 const GENERATION: &str = "deprecated.daemonset.template.generation";
 
 /// Checks that exactly one of maxUnavailable and maxSurge is non-zero.
-fn rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    bounds(scope, &["maxUnavailable", "maxSurge"], errors);
+fn validate_rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    validate_percent_bounds(scope, &["maxUnavailable", "maxSurge"], errors);
     let surge = scope.get("maxSurge");
     match (number(scope.get("maxUnavailable")) != 0, number(surge) != 0) {
         (true, true) => {
@@ -35,16 +35,16 @@ fn rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Counts the versions of a DaemonSet's template. A client may set only the initial value.
-fn template_generation(set: &mut Value, old: Option<&Value>) {
-    fn counted(set: &Value) -> i64 {
+fn update_template_generation(set: &mut Value, old: Option<&Value>) {
+    fn generation_of(set: &Value) -> i64 {
         set.str_at(&["metadata", "annotations", GENERATION]).parse().unwrap_or(0).max(1)
     }
     fn template(set: &Value) -> &Value {
         set.path(&["spec", "template"]).unwrap_or(&NULL)
     }
     let generation = match old {
-        None => counted(set),
-        Some(old) => counted(old) + i64::from(!same(template(set), template(old))),
+        None => generation_of(set),
+        Some(old) => generation_of(old) + i64::from(!semantic_eq(template(set), template(old))),
     };
     set.set_path(&["metadata", "annotations", GENERATION], generation.to_string());
     if let Some(annotations) = set.path_mut(&["metadata", "annotations"]).and_then(Value::as_map_mut) {

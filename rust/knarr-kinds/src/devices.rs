@@ -15,16 +15,16 @@ use crate::{go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("deviceRequestRef", Rule::Plain(request_reference)),
-        ("deviceAttributeName", Rule::With(|given| with(given, attribute_name))),
-        ("deviceParameters", Rule::Plain(parameters)),
-        ("deviceAttributes", Rule::Plain(attributes)),
-        ("devicePool", Rule::Plain(pool_name)),
-        ("sliceNodes", Rule::Plain(slice_nodes)),
-        ("allocatedDevices", Rule::Plain(allocated_devices)),
+        ("deviceRequestRef", Rule::Plain(validate_request_reference)),
+        ("deviceAttributeName", Rule::With(|given| with(given, validate_attribute_name))),
+        ("deviceParameters", Rule::Plain(validate_parameters)),
+        ("deviceAttributes", Rule::Plain(validate_attributes)),
+        ("devicePool", Rule::Plain(validate_pool_name)),
+        ("sliceNodes", Rule::Plain(validate_slice_nodes)),
+        ("allocatedDevices", Rule::Plain(validate_allocated_devices)),
     ],
     steps: &[("disabledDeviceFields", drop_disabled)],
-    cells: &[("resourceclaim.state", state)],
+    cells: &[("resourceclaim.state", state_cell)],
     ..Natives::NONE
 };
 
@@ -35,7 +35,7 @@ const VALUE_MAX: usize = 64;
 
 /// Drops fields whose features are off in Kubernetes 1.34, wherever they are.
 fn drop_disabled(object: &mut Value, _: Option<&Value>) {
-    for device in lists(object, &["spec", "devices"]) {
+    for device in list_at_mut(object, &["spec", "devices"]) {
         for field in ["taints", "consumesCounters", "nodeName", "nodeSelector", "allNodes", "allowMultipleAllocations"]
         {
             remove(device, field);
@@ -50,26 +50,26 @@ fn drop_disabled(object: &mut Value, _: Option<&Value>) {
         }
     }
     for requests in [&["spec", "devices", "requests"][..], &["spec", "spec", "devices", "requests"]] {
-        for request in lists(object, requests) {
+        for request in list_at_mut(object, requests) {
             if let Some(exactly) = request.get_mut("exactly") {
                 remove(exactly, "capacity");
             }
-            lists(request, &["firstAvailable"]).iter_mut().for_each(|one| remove(one, "capacity"));
+            list_at_mut(request, &["firstAvailable"]).iter_mut().for_each(|one| remove(one, "capacity"));
         }
     }
-    for result in lists(object, &["status", "allocation", "devices", "results"]) {
+    for result in list_at_mut(object, &["status", "allocation", "devices", "results"]) {
         for field in ["shareID", "consumedCapacity", "bindingConditions", "bindingFailureConditions"] {
             remove(result, field);
         }
     }
-    lists(object, &["status", "devices"]).iter_mut().for_each(|device| remove(device, "shareID"));
+    list_at_mut(object, &["status", "devices"]).iter_mut().for_each(|device| remove(device, "shareID"));
     object.remove_path(&["status", "allocation", "allocationTimestamp"]);
     for field in ["extendedResourceName", "sharedCounters", "perDeviceNodeSelection"] {
         object.remove_path(&["spec", field]);
     }
 }
 
-fn lists<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut [Value] {
+fn list_at_mut<'v>(value: &'v mut Value, path: &[&str]) -> &'v mut [Value] {
     value.path_mut(path).and_then(Value::as_list_mut).map(Vec::as_mut_slice).unwrap_or_default()
 }
 
@@ -80,19 +80,19 @@ fn remove(value: &mut Value, field: &str) {
 }
 
 /// Finds a request by name in the claim that is being validated.
-fn request<'v>(scope: &Scope<'v>, name: &str) -> Option<&'v Value> {
-    const PLACES: [&[&str]; 2] = [&["requests"], &["spec", "devices", "requests"]];
+fn find_request<'v>(scope: &Scope<'v>, name: &str) -> Option<&'v Value> {
+    const REQUEST_PATHS: [&[&str]; 2] = [&["requests"], &["spec", "devices", "requests"]];
     let with_requests = |frame: &'v Frame<'v>| {
-        let (place, found) = PLACES.into_iter().find_map(|place| Some((place, frame.value.path(place)?)))?;
+        let (place, found) = REQUEST_PATHS.into_iter().find_map(|place| Some((place, frame.value.path(place)?)))?;
         // Constraints and configurations have lists of names that are called `requests`, too.
         found.as_list()?.first().is_none_or(|one| one.as_map().is_some()).then_some((frame, place))
     };
     let (frame, place) = std::iter::successors(Some(scope.frame), |frame| frame.parent).find_map(with_requests)?;
-    frame.named(place, name)
+    frame.find_by_name(place, name)
 }
 
 /// The name of a request in the claim, or of one of its alternatives: `gpu`, `gpu/large`.
-fn request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     let detail =
         "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
@@ -104,7 +104,7 @@ fn request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let messages = formats::dns1123_label(part);
         errors.extend(messages.into_iter().map(|message| FieldError::invalid(path.clone(), *part, message)));
     }
-    let known = request(scope, parts[0]).is_some_and(|request| {
+    let known = find_request(scope, parts[0]).is_some_and(|request| {
         let has = |part| list(request, "firstAvailable").iter().any(|one| text(one, "name") == part);
         parts.get(1).is_none_or(|part| has(*part))
     });
@@ -122,7 +122,7 @@ struct AttributeName {
 }
 
 /// The name of an attribute or capacity of devices: `model`, `gpu.example.com/model`.
-fn attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), || scope.path.text());
     if name.is_empty() {
         return errors.push(FieldError::required(path(), "name required"));
@@ -139,7 +139,7 @@ fn attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mut Vec<Fie
                 errors.push(FieldError::required(path(), "the domain must not be empty"));
             } else {
                 let domain = Value::from(domain);
-                crate::storage::driver_name(&Scope { value: &domain, ..*scope }, errors);
+                crate::storage::validate_driver_name(&Scope { value: &domain, ..*scope }, errors);
             }
             if id.is_empty() {
                 return errors.push(FieldError::required(path(), "the name must not be empty"));
@@ -154,7 +154,7 @@ fn attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mut Vec<Fie
 }
 
 /// The name of a pool: subdomains separated by slashes.
-fn pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), || scope.path.text());
     if name.is_empty() {
         return errors.push(FieldError::required(path(), ""));
@@ -169,7 +169,7 @@ fn pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Parameters that only the driver understands: a JSON object of limited size.
-fn parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.text();
     match scope.value {
         Value::Null => errors.push(FieldError::required(path(), "")),
@@ -182,7 +182,7 @@ fn parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks the attributes of a device: each has exactly one value.
-fn attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, attribute) in scope.value.as_map().into_iter().flatten() {
         let path = scope.path.key(name);
         let set = ["bool", "int", "string", "version"].into_iter().filter(|kind| attribute.get(kind).is_some());
@@ -202,7 +202,7 @@ fn attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 errors.push(FieldError::invalid(path.text(), shown, "exactly one value must be specified"));
             }
         }
-        if let Some(version) = attribute.get("version").and_then(Value::as_str).filter(|version| !is_version(version)) {
+        if let Some(version) = attribute.get("version").and_then(Value::as_str).filter(|version| !is_semver(version)) {
             let detail = "must be a string compatible with semver.org spec 2.0.0";
             errors.push(FieldError::invalid(path.child("version"), version, detail));
         }
@@ -213,7 +213,7 @@ fn attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// `1.2.3-rc.1+build.5`, as defined by semver.org.
-fn is_version(version: &str) -> bool {
+fn is_semver(version: &str) -> bool {
     let word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());
     let number = |part: &str| !part.is_empty() && digits(part) && (part == "0" || !part.starts_with('0'));
@@ -226,7 +226,7 @@ fn is_version(version: &str) -> bool {
 }
 
 /// Checks the spec of a slice: exactly one field selects the nodes that have its devices.
-fn slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut set = Vec::new();
     match scope.get("nodeName").as_str() {
         None => {}
@@ -269,7 +269,7 @@ fn slice_nodes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks the status of a claim: a driver may report only devices that are allocated to the claim.
-fn allocated_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_allocated_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let key = |device: &Value| ["driver", "pool", "device"].map(|field| text(device, field).to_owned());
     let results = scope.value.path(&["allocation", "devices", "results"]).and_then(Value::as_list).unwrap_or(&[]);
     let allocated: BTreeSet<_> = results.iter().map(key).collect();
@@ -288,9 +288,9 @@ fn allocated_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn state(row: &Row<'_>) -> Value {
+fn state_cell(row: &Row<'_>) -> Value {
     let status = row.object.get("status").unwrap_or(&NULL);
-    let gone = metadata::deleting(row.object);
+    let gone = metadata::is_deleting(row.object);
     let allocated = status.get("allocation").is_some_and(|allocation| !allocation.is_null());
     let states = [
         ("deleted", gone),
@@ -303,11 +303,11 @@ fn state(row: &Row<'_>) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::is_version;
+    use super::is_semver;
 
     #[test]
     fn versions_are_semantic() {
-        assert!(["1.2.3", "0.0.0", "1.0.0-rc.1+build.05", "1.0.0-0a"].into_iter().all(is_version));
-        assert!(!["1.2", "01.2.3", "1.2.3-01", "1.2.3-", "1.2.3+", "v1.2.3", ""].into_iter().any(is_version));
+        assert!(["1.2.3", "0.0.0", "1.0.0-rc.1+build.05", "1.0.0-0a"].into_iter().all(is_semver));
+        assert!(!["1.2", "01.2.3", "1.2.3-01", "1.2.3-", "1.2.3+", "v1.2.3", ""].into_iter().any(is_semver));
     }
 }

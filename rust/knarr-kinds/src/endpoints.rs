@@ -5,26 +5,26 @@ use std::net::IpAddr;
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
-use knarr_schema::table::cells::{list, number, with_more};
+use knarr_schema::table::cells::{join_truncated, list, number};
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("endpointAddress", Rule::Plain(endpoint)), ("sliceEndpoints", Rule::Plain(slice))],
+    rules: &[("endpointAddress", Rule::Plain(validate_endpoint)), ("sliceEndpoints", Rule::Plain(validate_slice))],
     cells: &[
-        ("endpoints.endpoints", endpoints),
-        ("endpointslice.ports", slice_ports),
-        ("endpointslice.endpoints", slice_endpoints),
+        ("endpoints.endpoints", endpoints_cell),
+        ("endpointslice.ports", slice_ports_cell),
+        ("endpointslice.endpoints", slice_endpoints_cell),
     ],
     ..Natives::NONE
 };
 
 /// A valid endpoint address.
-fn endpoint(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_endpoint(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     let path = scope.path.text();
     match formats::parse_ip_sloppy(text) {
-        Some(ip) => special(ip, text, &path, errors),
+        Some(ip) => reject_special_ip(ip, text, &path, errors),
         None => {
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
             errors.push(FieldError::invalid(path, text, detail));
@@ -32,7 +32,7 @@ fn endpoint(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn special(ip: IpAddr, text: &str, path: &str, errors: &mut Vec<FieldError>) {
+fn reject_special_ip(ip: IpAddr, text: &str, path: &str, errors: &mut Vec<FieldError>) {
     let mut fail = |what: &str| errors.push(FieldError::invalid(path, text, what));
     if ip.is_unspecified() {
         fail(&format!("may not be unspecified ({text})"));
@@ -53,7 +53,7 @@ fn special(ip: IpAddr, text: &str, path: &str, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks an EndpointSlice: all addresses must have the slice's address type.
-fn slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let kind = scope.text("addressType");
     let list = scope.path.field("endpoints");
     for (index, one) in scope.get("endpoints").as_list().unwrap_or(&[]).iter().enumerate() {
@@ -69,7 +69,7 @@ fn slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let text = address.as_str().unwrap_or("");
             let place = path.index(index).text();
             match kind {
-                "FQDN" => fqdn(text, &place, errors),
+                "FQDN" => validate_fqdn(text, &place, errors),
                 "IPv4" | "IPv6" => {
                     let Some(ip) = formats::parse_ip_sloppy(text) else {
                         let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
@@ -79,7 +79,7 @@ fn slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                     if ip.is_ipv4() != (kind == "IPv4") {
                         errors.push(FieldError::invalid(path.text(), text, format!("must be an {kind} address")));
                     }
-                    special(ip, text, &place, errors);
+                    reject_special_ip(ip, text, &place, errors);
                 }
                 _ => {}
             }
@@ -87,7 +87,7 @@ fn slice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn fqdn(text: &str, path: &str, errors: &mut Vec<FieldError>) {
+fn validate_fqdn(text: &str, path: &str, errors: &mut Vec<FieldError>) {
     if text.is_empty() {
         errors.push(FieldError::required(path, ""));
         return;
@@ -102,7 +102,7 @@ fn fqdn(text: &str, path: &str, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn endpoints(row: &Row<'_>) -> Value {
+fn endpoints_cell(row: &Row<'_>) -> Value {
     let subsets = list(row.object, &["subsets"]);
     if subsets.is_empty() {
         return "<none>".into();
@@ -123,10 +123,10 @@ fn endpoints(row: &Row<'_>) -> Value {
     }
     let count = all.len();
     // Subsets without ready addresses are not shown.
-    if count == 0 { "".into() } else { with_more(all, count) }
+    if count == 0 { "".into() } else { join_truncated(all, count) }
 }
 
-fn slice_ports(row: &Row<'_>) -> Value {
+fn slice_ports_cell(row: &Row<'_>) -> Value {
     let ports = list(row.object, &["ports"]);
     let shown = ports
         .iter()
@@ -137,15 +137,15 @@ fn slice_ports(row: &Row<'_>) -> Value {
         })
         .collect();
     // Kubernetes shows <unset> for a slice without ports.
-    if ports.is_empty() { "<unset>".into() } else { with_more(shown, ports.len()) }
+    if ports.is_empty() { "<unset>".into() } else { join_truncated(shown, ports.len()) }
 }
 
-fn slice_endpoints(row: &Row<'_>) -> Value {
+fn slice_endpoints_cell(row: &Row<'_>) -> Value {
     let all: Vec<String> = list(row.object, &["endpoints"])
         .iter()
         .flat_map(|e| list(e, &["addresses"]))
         .filter_map(|a| a.as_str().map(str::to_owned))
         .collect();
     let count = all.len();
-    if count == 0 { "<unset>".into() } else { with_more(all, count) }
+    if count == 0 { "<unset>".into() } else { join_truncated(all, count) }
 }

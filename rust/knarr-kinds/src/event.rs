@@ -1,7 +1,7 @@
 //! Events: their namespace, and the stricter rules for new objects in events.k8s.io.
 
 use knarr_schema::library::Rule;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::table::cells::number;
 use knarr_schema::table::{Row, time_since};
@@ -9,35 +9,35 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("event", Rule::Plain(legacy)), ("eventStrict", Rule::Plain(strict))],
+    rules: &[("event", Rule::Plain(validate_legacy)), ("eventStrict", Rule::Plain(validate_strict))],
     cells: &[
-        ("event.lastSeen", event_last_seen),
-        ("event.firstSeen", event_first_seen),
-        ("event.object", event_object),
-        ("event.source", event_source),
-        ("event.count", event_count),
-        ("event.message", event_message),
+        ("event.lastSeen", event_last_seen_cell),
+        ("event.firstSeen", event_first_seen_cell),
+        ("event.object", event_object_cell),
+        ("event.source", event_source_cell),
+        ("event.count", event_count_cell),
+        ("event.message", event_message_cell),
     ],
     ..Natives::NONE
 };
 
 /// The names of the fields that differ between core v1 and events.k8s.io. Except for the reporting controller, errors
 /// of both use the internal names, which are those of core.
-struct Names {
+struct FieldNames {
     object: &'static str,
     controller: &'static str,
     message: &'static str,
 }
 
-const CORE: Names = Names { object: "involvedObject", controller: "reportingComponent", message: "message" };
-const EVENTS: Names = Names { object: "regarding", controller: "reportingController", message: "note" };
+const CORE: FieldNames = FieldNames { object: "involvedObject", controller: "reportingComponent", message: "message" };
+const EVENTS: FieldNames = FieldNames { object: "regarding", controller: "reportingController", message: "note" };
 
 /// Checks an Event of core v1.
-fn legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check(scope, &CORE, errors);
 }
 
-fn check(scope: &Scope<'_>, names: &Names, errors: &mut Vec<FieldError>) {
+fn check(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
     // The name of an Event may be anything that fits into a path.
     let name = scope.value.str_at(&["metadata", "name"]);
     for message in formats::path_segment(name) {
@@ -84,7 +84,7 @@ fn check(scope: &Scope<'_>, names: &Names, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.
-fn strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check(scope, &EVENTS, errors);
     let unset = |field: &str, path: &str, errors: &mut Vec<FieldError>| {
         if !is_unset(scope.get(field)) && !scope.get(field).is_zero() {
@@ -93,7 +93,7 @@ fn strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     };
     match scope.old {
         None => {
-            series(scope, errors);
+            validate_series(scope, errors);
             if scope.get("eventTime").is_null() {
                 errors.push(FieldError::required(scope.path.child("eventTime"), ""));
             }
@@ -107,8 +107,8 @@ fn strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             unset("deprecatedSource", "source", errors);
         }
         Some(old) => {
-            if !same(scope.get("series"), old.get("series").unwrap_or(&NULL)) {
-                series(scope, errors);
+            if !semantic_eq(scope.get("series"), old.get("series").unwrap_or(&NULL)) {
+                validate_series(scope, errors);
             }
             let fixed = [
                 ("regarding", "involvedObject"),
@@ -126,7 +126,7 @@ fn strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 ("reportingInstance", "reportingInstance"),
             ];
             for (field, shown) in fixed {
-                if !same(scope.get(field), old.get(field).unwrap_or(&NULL)) {
+                if !semantic_eq(scope.get(field), old.get(field).unwrap_or(&NULL)) {
                     let value = scope.get(field).clone();
                     errors.push(FieldError::invalid(scope.path.child(shown), value, "field is immutable"));
                 }
@@ -135,7 +135,7 @@ fn strict(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn series(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_series(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let series = scope.get("series");
     if series.is_null() {
         return;
@@ -148,22 +148,22 @@ fn series(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn event_first_seen(row: &Row<'_>) -> Value {
+fn event_first_seen_cell(row: &Row<'_>) -> Value {
     let first = row.object.get("firstTimestamp").filter(|v| !v.is_null());
     time_since(first.or(row.object.get("eventTime")), row.now).into()
 }
 
-fn event_last_seen(row: &Row<'_>) -> Value {
+fn event_last_seen_cell(row: &Row<'_>) -> Value {
     if let Some(series) = row.object.get("series").filter(|v| !v.is_null()) {
         return time_since(series.get("lastObservedTime"), row.now).into();
     }
     match row.object.get("lastTimestamp").filter(|v| !v.is_null()) {
         Some(last) => time_since(Some(last), row.now).into(),
-        None => event_first_seen(row),
+        None => event_first_seen_cell(row),
     }
 }
 
-fn event_object(row: &Row<'_>) -> Value {
+fn event_object_cell(row: &Row<'_>) -> Value {
     let kind = row.object.str_at(&["involvedObject", "kind"]).to_lowercase();
     match row.object.str_at(&["involvedObject", "name"]) {
         "" => kind.into(),
@@ -171,7 +171,7 @@ fn event_object(row: &Row<'_>) -> Value {
     }
 }
 
-fn event_source(row: &Row<'_>) -> Value {
+fn event_source_cell(row: &Row<'_>) -> Value {
     let first = |a: &[&str], b: &[&str]| match row.object.str_at(a) {
         "" => row.object.str_at(b).to_owned(),
         text => text.to_owned(),
@@ -183,7 +183,7 @@ fn event_source(row: &Row<'_>) -> Value {
     }
 }
 
-fn event_count(row: &Row<'_>) -> Value {
+fn event_count_cell(row: &Row<'_>) -> Value {
     match row.object.get("series").filter(|v| !v.is_null()) {
         Some(series) => number(series, &["count"]),
         None => number(row.object, &["count"]).max(1),
@@ -191,6 +191,6 @@ fn event_count(row: &Row<'_>) -> Value {
     .into()
 }
 
-fn event_message(row: &Row<'_>) -> Value {
+fn event_message_cell(row: &Row<'_>) -> Value {
     row.object.str_at(&["message"]).trim().into()
 }

@@ -3,7 +3,7 @@
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Value, value};
@@ -12,13 +12,13 @@ use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("distinguisherMethod", Rule::Plain(distinguisher)),
-        ("flowRule", Rule::Plain(rule)),
-        ("handSize", Rule::Plain(hand_size)),
-        ("mandatoryFlowSchema", Rule::Plain(mandatory_schema)),
-        ("mandatoryPriorityLevel", Rule::Plain(mandatory_level)),
+        ("distinguisherMethod", Rule::Plain(validate_distinguisher)),
+        ("flowRule", Rule::Plain(validate_rule)),
+        ("handSize", Rule::Plain(validate_hand_size)),
+        ("mandatoryFlowSchema", Rule::Plain(validate_mandatory_schema)),
+        ("mandatoryPriorityLevel", Rule::Plain(validate_mandatory_level)),
     ],
-    cells: &[("flowschema.dangling", dangling)],
+    cells: &[("flowschema.dangling", dangling_cell)],
     ..Natives::NONE
 };
 
@@ -27,7 +27,7 @@ const VERBS: [&str; 9] = ["create", "delete", "deletecollection", "get", "list",
 const HASH_BITS: u32 = 60;
 
 /// Checks `distinguisherMethod`. Shown as Go's internal struct.
-fn distinguisher(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_distinguisher(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given = scope.text("type");
     if !matches!(given, "ByNamespace" | "ByUser") {
         let shown = value!({ "Type": given });
@@ -36,7 +36,7 @@ fn distinguisher(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates one rule of a FlowSchema.
-fn rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (resources, others) = (list(scope.value, "resourceRules"), list(scope.value, "nonResourceRules"));
     if resources.is_empty() && others.is_empty() {
         let detail = "at least one of resourceRules and nonResourceRules has to be non-empty";
@@ -44,18 +44,18 @@ fn rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
     let place = scope.path.field("resourceRules");
     for (index, rule) in resources.iter().enumerate() {
-        resource_rule(rule, &place.index(index), errors);
+        validate_resource_rule(rule, &place.index(index), errors);
     }
     let place = scope.path.field("nonResourceRules");
     for (index, rule) in others.iter().enumerate() {
         let at = place.index(index);
-        verbs(rule, &at, errors);
+        validate_verbs(rule, &at, errors);
         let missing = "nonResourceURLs must contain at least one value";
-        if !all_or_some(rule, &at, "nonResourceURLs", "non-resource URLs", Some(missing), errors) {
+        if !validate_wildcard_list(rule, &at, "nonResourceURLs", "non-resource URLs", Some(missing), errors) {
             let urls = at.field("nonResourceURLs");
             for (index, url) in list(rule, "nonResourceURLs").iter().enumerate() {
                 let url = url.as_str().unwrap_or("");
-                if let Some(detail) = wrong_url(url) {
+                if let Some(detail) = url_error(url) {
                     errors.push(FieldError::invalid(urls.index(index).text(), url, detail));
                 }
             }
@@ -63,15 +63,15 @@ fn rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn resource_rule(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
-    verbs(rule, at, errors);
+fn validate_resource_rule(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
+    validate_verbs(rule, at, errors);
     let missing = "resource rules must supply at least one api group";
-    all_or_some(rule, at, "apiGroups", "api groups", Some(missing), errors);
+    validate_wildcard_list(rule, at, "apiGroups", "api groups", Some(missing), errors);
     let missing = "resource rules must supply at least one resource";
-    all_or_some(rule, at, "resources", "resources", Some(missing), errors);
+    validate_wildcard_list(rule, at, "resources", "resources", Some(missing), errors);
     let in_cluster = rule.get("clusterScope").and_then(Value::as_bool) == Some(true);
     let missing = "resource rules that are not cluster scoped must supply at least one namespace";
-    if !all_or_some(rule, at, "namespaces", "namespaces", (!in_cluster).then_some(missing), errors) {
+    if !validate_wildcard_list(rule, at, "namespaces", "namespaces", (!in_cluster).then_some(missing), errors) {
         let place = at.field("namespaces");
         for (index, namespace) in list(rule, "namespaces").iter().enumerate() {
             let name = namespace.as_str().unwrap_or("");
@@ -83,8 +83,8 @@ fn resource_rule(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn verbs(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
-    if !all_or_some(rule, at, "verbs", "verbs", Some("verbs must contain at least one value"), errors) {
+fn validate_verbs(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
+    if !validate_wildcard_list(rule, at, "verbs", "verbs", Some("verbs must contain at least one value"), errors) {
         let known = |verb: &Value| verb.as_str().is_some_and(|verb| VERBS.contains(&verb));
         if !list(rule, "verbs").iter().all(known) {
             let given = rule.get("verbs").cloned().unwrap_or_default();
@@ -95,7 +95,7 @@ fn verbs(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks that a list has names or only `*`, and returns whether its items need no further checks. `missing` is the
 /// error detail for an empty list.
-fn all_or_some(
+fn validate_wildcard_list(
     rule: &Value,
     at: &Path<'_>,
     field: &str,
@@ -116,7 +116,7 @@ fn all_or_some(
     all
 }
 
-fn wrong_url(url: &str) -> Option<&'static str> {
+fn url_error(url: &str) -> Option<&'static str> {
     match url {
         "" => Some("must not be empty"),
         "/" => None,
@@ -132,7 +132,7 @@ fn wrong_url(url: &str) -> Option<&'static str> {
 }
 
 /// Checks that `handSize` fits the number of queues and the bits of the hash.
-fn hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let number = |field: &str| scope.get(field).as_i64().unwrap_or(0);
     let (hand, queues) = (number("handSize"), number("queues"));
     if hand <= 0 || queues <= 0 {
@@ -150,7 +150,7 @@ fn hand_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks that the mandatory FlowSchemas `exempt` and `catch-all` keep their fixed specs.
-fn mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let everything = || {
         value!({
             "resourceRules": [{ "verbs": ["*"], "apiGroups": ["*"], "resources": ["*"], "clusterScope": true, "namespaces": ["*"] }],
@@ -174,38 +174,38 @@ fn mandatory_schema(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
         _ => return,
     };
-    is_fixed(scope, &fixed, "", errors);
+    validate_fixed_spec(scope, &fixed, "", errors);
 }
 
-fn mandatory_level(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_mandatory_level(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value.str_at(&["metadata", "name"]) {
         "exempt" => {
             let mut fixed = value!({ "type": "Exempt" });
             if let Some(own) = scope.value.path(&["spec", "exempt"]) {
                 fixed.set_path(&["exempt"], own.clone());
             }
-            is_fixed(scope, &fixed, " except the 'spec.exempt' field", errors);
+            validate_fixed_spec(scope, &fixed, " except the 'spec.exempt' field", errors);
         }
         "catch-all" => {
             let fixed = value!({ "type": "Limited", "limited": {
                 "nominalConcurrencyShares": 5, "limitResponse": { "type": "Reject" }, "lendablePercent": 0
             } });
-            is_fixed(scope, &fixed, "", errors);
+            validate_fixed_spec(scope, &fixed, "", errors);
         }
         _ => {}
     }
 }
 
-fn is_fixed(scope: &Scope<'_>, fixed: &Value, but: &str, errors: &mut Vec<FieldError>) {
+fn validate_fixed_spec(scope: &Scope<'_>, fixed: &Value, but: &str, errors: &mut Vec<FieldError>) {
     let spec = scope.get("spec");
-    if !same(spec, fixed) {
+    if !semantic_eq(spec, fixed) {
         let name = scope.value.str_at(&["metadata", "name"]);
         let detail = format!("spec of '{name}'{but} must equal the fixed value");
         errors.push(FieldError::invalid(scope.path.child("spec"), spec.clone(), detail));
     }
 }
 
-fn dangling(row: &Row<'_>) -> Value {
+fn dangling_cell(row: &Row<'_>) -> Value {
     let conditions = list(row.object.get("status").unwrap_or(&Value::Null), "conditions");
     let said = conditions.iter().find(|condition| text(condition, "type") == "Dangling");
     said.map_or("?", |condition| text(condition, "status")).into()

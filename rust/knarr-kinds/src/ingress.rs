@@ -1,7 +1,7 @@
 //! Ingress and IngressClass: their annotations, table cells, and the admission plugin DefaultIngressClass, which sets
 //! the default class on an Ingress without a class.
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, all};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_objects};
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;
 use knarr_schema::table::Row;
@@ -10,33 +10,33 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 use serde::Deserialize;
 
-use crate::{plugin, text};
+use crate::{build_plugin, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("ingressClassAnnotation", Rule::Plain(annotation)),
-        ("ingressClassWarning", Rule::Plain(annotation_warning)),
-        ("domainPrefixedPath", Rule::Plain(domain_prefixed_path)),
+        ("ingressClassAnnotation", Rule::Plain(validate_annotation)),
+        ("ingressClassWarning", Rule::Plain(warn_about_annotation)),
+        ("domainPrefixedPath", Rule::Plain(validate_domain_prefixed_path)),
     ],
     cells: &[
-        ("ingress.hosts", hosts),
-        ("ingress.address", address),
-        ("ingress.ports", ports),
-        ("ingressclass.parameters", parameters),
+        ("ingress.hosts", hosts_cell),
+        ("ingress.address", address_cell),
+        ("ingress.ports", ports_cell),
+        ("ingressclass.parameters", parameters_cell),
     ],
-    plugins: &[("DefaultIngressClass", plugin::<DefaultIngressClass>)],
+    plugins: &[("DefaultIngressClass", build_plugin::<DefaultIngressClass>)],
     ..Natives::NONE
 };
 
 /// The legacy annotation for an Ingress's class.
-const CLASS: &str = "kubernetes.io/ingress.class";
-const IS_DEFAULT: &str = "ingressclass.kubernetes.io/is-default-class";
+const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
+const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 const CLASSES: &str = "ingressclasses";
 /// The maximum number of hosts to show; the rest is counted.
 const HOSTS_SHOWN: usize = 3;
 
-fn annotated(ingress: &Value) -> Option<&str> {
-    ingress.path(&["metadata", "annotations", CLASS]).and_then(Value::as_str)
+fn annotated_class(ingress: &Value) -> Option<&str> {
+    ingress.path(&["metadata", "annotations", CLASS_ANNOTATION]).and_then(Value::as_str)
 }
 
 fn class_name(ingress: &Value) -> Option<&str> {
@@ -44,25 +44,26 @@ fn class_name(ingress: &Value) -> Option<&str> {
 }
 
 /// Checks a new Ingress: annotation and field must not both be set, unless they are equal.
-fn annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if let (Some(old), Some(new)) = (annotated(scope.value), class_name(scope.value))
+fn validate_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    if let (Some(old), Some(new)) = (annotated_class(scope.value), class_name(scope.value))
         && old != new
     {
         let annotations = scope.path.field("annotations");
         let detail = "must match `ingressClassName` when both are specified";
-        errors.push(FieldError::invalid(annotations.child(CLASS), old, detail));
+        errors.push(FieldError::invalid(annotations.child(CLASS_ANNOTATION), old, detail));
     }
 }
 
-fn annotation_warning(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
-    if annotated(scope.value).is_some() && class_name(scope.value).is_none() {
-        let words = format!("annotation \"{CLASS}\" is deprecated, please use 'spec.ingressClassName' instead");
+fn warn_about_annotation(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+    if annotated_class(scope.value).is_some() && class_name(scope.value).is_none() {
+        let words =
+            format!("annotation \"{CLASS_ANNOTATION}\" is deprecated, please use 'spec.ingressClassName' instead");
         lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
     }
 }
 
 /// A path in a domain: `acme.io/foo`.
-fn domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
     let (given, place) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     if given.is_empty() {
@@ -82,7 +83,7 @@ fn domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn hosts(row: &Row<'_>) -> Value {
+fn hosts_cell(row: &Row<'_>) -> Value {
     let rules = list(row.object, &["spec", "rules"]);
     let mut shown = Vec::new();
     let mut more = false;
@@ -101,7 +102,7 @@ fn hosts(row: &Row<'_>) -> Value {
     }
 }
 
-fn address(row: &Row<'_>) -> Value {
+fn address_cell(row: &Row<'_>) -> Value {
     let points = list(row.object, &["status", "loadBalancer", "ingress"]);
     let mut shown: Vec<&str> = points
         .iter()
@@ -113,11 +114,11 @@ fn address(row: &Row<'_>) -> Value {
     shown.join(",").into()
 }
 
-fn ports(row: &Row<'_>) -> Value {
+fn ports_cell(row: &Row<'_>) -> Value {
     if list(row.object, &["spec", "tls"]).is_empty() { "80" } else { "80, 443" }.into()
 }
 
-fn parameters(row: &Row<'_>) -> Value {
+fn parameters_cell(row: &Row<'_>) -> Value {
     let Some(parameters) = row.object.path(&["spec", "parameters"]).filter(|value| !value.is_null()) else {
         return "<none>".into();
     };
@@ -136,7 +137,7 @@ fn has_no_class(request: &AdmissionRequest<'_>, ingress: &Value) -> bool {
     request.operation == Operation::Create
         && request.subresource.is_empty()
         && class_name(ingress).is_none()
-        && annotated(ingress).is_none()
+        && annotated_class(ingress).is_none()
 }
 
 impl Plugin for DefaultIngressClass {
@@ -147,14 +148,14 @@ impl Plugin for DefaultIngressClass {
     }
 
     /// If there are several default classes, the newest is used; of equally old ones the first by name.
-    fn mutate(&self, request: &AdmissionRequest<'_>, ingress: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, ingress: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !has_no_class(request, ingress) {
             return Ok(());
         }
-        let is_default = |class: &&Value| class.str_at(&["metadata", "annotations", IS_DEFAULT]) == "true";
+        let is_default = |class: &&Value| class.str_at(&["metadata", "annotations", DEFAULT_ANNOTATION]) == "true";
         let created = |class: &Value| class.str_at(&["metadata", "creationTimestamp"]).to_owned();
         let name = |class: &Value| class.str_at(&["metadata", "name"]).to_owned();
-        let mut classes: Vec<&Value> = all(reads, CLASSES).filter(is_default).collect();
+        let mut classes: Vec<&Value> = find_objects(reads, CLASSES).filter(is_default).collect();
         classes.sort_by_key(|class| (std::cmp::Reverse(created(class)), name(class)));
         if let Some(class) = classes.first() {
             ingress.set_path(&["spec", "ingressClassName"], name(class));

@@ -98,7 +98,7 @@ use std::collections::BTreeMap;
 
 use knarr_schema::Behavior;
 use knarr_schema::admission::Plugin;
-use knarr_schema::library::Made;
+use knarr_schema::library::BuildResult;
 use knarr_schema::{Library, Natives};
 use knarr_value::{Map, Str, Value};
 use serde::de::DeserializeOwned;
@@ -109,12 +109,12 @@ pub fn library() -> Library {
 }
 
 /// Creates an admission plugin from its settings.
-fn plugin<P: Plugin + DeserializeOwned + 'static>(settings: serde_json::Value) -> Made<dyn Plugin> {
+fn build_plugin<P: Plugin + DeserializeOwned + 'static>(settings: serde_json::Value) -> BuildResult<dyn Plugin> {
     Ok(Box::new(serde_json::from_value::<P>(settings)?))
 }
 
 /// Creates the behavior of a kind's objects from the cluster's settings.
-fn behavior<B: Behavior + DeserializeOwned + 'static>(settings: serde_json::Value) -> Made<dyn Behavior> {
+fn build_behavior<B: Behavior + DeserializeOwned + 'static>(settings: serde_json::Value) -> BuildResult<dyn Behavior> {
     Ok(Box::new(serde_json::from_value::<B>(settings)?))
 }
 
@@ -129,7 +129,7 @@ fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
 }
 
 /// Indexes items by a string field. The first of equal ones wins.
-fn by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v Value> {
+fn index_by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v Value> {
     items.iter().rev().map(|item| (text(item, field), item)).collect()
 }
 

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use knarr_pod::resources::{Quantities, amounts, together};
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, all};
+use knarr_pod::resources::{Quantities, aggregate_containers, amounts};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_objects};
 use knarr_schema::library::Rule;
 use knarr_schema::path::Path;
 use knarr_schema::rules::{NULL, Scope};
@@ -12,13 +12,13 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Map, Quantity, Str, Value};
 use serde::Deserialize;
 
-use crate::pod::{base_name, container_name, overcommits};
-use crate::{list, plugin, sort, text};
+use crate::pod::{allows_overcommit, validate_container_resource_name, validate_resource_name};
+use crate::{build_plugin, list, sort, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("limitRange", Rule::Plain(limits))],
-    defaults: &[("containerLimits", container_limits)],
-    plugins: &[("LimitRanger", plugin::<LimitRanger>)],
+    rules: &[("limitRange", Rule::Plain(validate_limits))],
+    defaults: &[("containerLimits", default_container_limits)],
+    plugins: &[("LimitRanger", build_plugin::<LimitRanger>)],
     ..Natives::NONE
 };
 
@@ -37,7 +37,7 @@ fn entries<'v>(item: &'v Value, field: &str) -> impl Iterator<Item = (&'v Str, Q
 
 /// Applied to an item for containers: a missing default limit becomes the maximum; a missing default request becomes
 /// the limit, or else the minimum.
-fn container_limits(item: &mut Value) {
+fn default_container_limits(item: &mut Value) {
     if text(item, "type") != "Container" {
         return;
     }
@@ -54,13 +54,13 @@ fn container_limits(item: &mut Value) {
 }
 
 /// Checks the list of limits.
-fn limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let mut seen = BTreeSet::new();
     for (index, item) in list.iter().enumerate() {
         let place = scope.path.index(index);
         let kind = text(item, "type");
-        type_name(kind, &place.child("type"), errors);
+        validate_type_name(kind, &place.child("type"), errors);
         if !seen.insert(kind) {
             errors.push(FieldError::duplicate(place.child("type"), kind));
         }
@@ -76,8 +76,8 @@ fn limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             for (name, _) in entries(item, field) {
                 let path = path.key(name).text();
                 match kind {
-                    "Pod" | "Container" => container_name(name, &path, errors),
-                    _ => drop(base_name(name, &path, errors)),
+                    "Pod" | "Container" => validate_container_resource_name(name, &path, errors),
+                    _ => drop(validate_resource_name(name, &path, errors)),
                 }
                 names.insert(name);
             }
@@ -88,12 +88,12 @@ fn limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::required(place.child("limits"), detail));
         }
         for name in names {
-            bounds(item, name, &place, errors);
+            validate_bounds(item, name, &place, errors);
         }
     }
 }
 
-fn type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
+fn validate_type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
     let messages = formats::qualified_name(name);
     if messages.is_empty() && !name.contains('/') && !matches!(name, "Pod" | "Container" | "PersistentVolumeClaim") {
         errors.push(FieldError::invalid(path, name, "must be a standard limit type or fully qualified"));
@@ -102,7 +102,7 @@ fn type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
 }
 
 /// The values of an item for one resource must be consistent.
-fn bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldError>) {
     let of = |field: &str| item.get(field).and_then(|map| map.get(name)).and_then(quantity);
     let (least, most, ratio) = (of("min"), of("max"), of("maxLimitRequestRatio"));
     let (limit, request) = (of("default"), of("defaultRequest"));
@@ -132,7 +132,7 @@ fn bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldErro
             fail("maxLimitRequestRatio", ratio, format!("ratio {shown} is less than 1"));
         }
         if let (Some(least), Some(most)) = (least, most) {
-            let highest = divided(&most, &least);
+            let highest = ratio_of(&most, &least);
             if ratio.as_nanos() as f64 / 1e9 > highest {
                 let detail = format!("ratio {shown} is greater than max/min = {highest:.6}");
                 fail("maxLimitRequestRatio", ratio, detail);
@@ -140,7 +140,7 @@ fn bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldErro
         }
     }
     if let (Some(limit), Some(request)) = (limit, request)
-        && !overcommits(name)
+        && !allows_overcommit(name)
         && limit != request
     {
         let (limit, shown) = (limit.canonical(), request.canonical());
@@ -149,7 +149,7 @@ fn bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldErro
     }
 }
 
-fn divided(a: &Quantity, b: &Quantity) -> f64 {
+fn ratio_of(a: &Quantity, b: &Quantity) -> f64 {
     a.as_nanos() as f64 / b.as_nanos() as f64
 }
 
@@ -177,18 +177,18 @@ impl Plugin for LimitRanger {
         }
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if request.resource == "pods" && applies(request) {
-            all(reads, RANGES).for_each(|range| give_defaults(range, pod));
+            find_objects(reads, RANGES).for_each(|range| apply_defaults(range, pod));
         }
         Ok(())
     }
 
-    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !applies(request) {
             return Ok(());
         }
-        for range in all(reads, RANGES) {
+        for range in find_objects(reads, RANGES) {
             let mut wrong = Vec::new();
             for item in items(range) {
                 check(request.resource, item, object, &mut wrong);
@@ -209,7 +209,7 @@ fn items(range: &Value) -> &[Value] {
     range.path(&["spec", "limits"]).and_then(Value::as_list).unwrap_or(&[])
 }
 
-fn give_defaults(range: &Value, pod: &mut Value) {
+fn apply_defaults(range: &Value, pod: &mut Value) {
     let mut given = Vec::new();
     for (field, words) in [("containers", "container"), ("initContainers", "init container")] {
         let containers = pod.path_mut(&["spec", field]).and_then(Value::as_list_mut);
@@ -220,7 +220,7 @@ fn give_defaults(range: &Value, pod: &mut Value) {
                     .iter()
                     .filter(|item| text(item, "type") == "Container")
                     .filter_map(|item| item.get(from)?.as_map())
-                    .flat_map(|defaults| fill(container, which, defaults))
+                    .flat_map(|defaults| add_missing(container, which, defaults))
                     .collect::<BTreeSet<_>>();
                 if !names.is_empty() {
                     let names: Vec<&str> = names.iter().map(Str::as_str).collect();
@@ -237,7 +237,7 @@ fn give_defaults(range: &Value, pod: &mut Value) {
 }
 
 /// Adds the missing resources of a container; returns their names.
-fn fill(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
+fn add_missing(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
     let resources = container.make_map().entry("resources").make_map();
     let has = |name: &str| resources.get(which).is_some_and(|amounts| amounts.get(name).is_some());
     let missing: Vec<(Str, Value)> =
@@ -255,31 +255,33 @@ fn fill(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
 }
 
 /// The requested resources.
-struct Asked {
+struct Requirements {
     requests: Quantities,
     limits: Quantities,
 }
 
-fn of(holder: &Value, which: &str) -> Quantities {
+fn quantities_of(holder: &Value, which: &str) -> Quantities {
     let mut found = Quantities::default();
     amounts(holder, which).for_each(|(name, quantity)| found.add_one(name, quantity));
     found
 }
 
-fn asked(holder: &Value) -> Asked {
-    Asked { requests: of(holder, "requests"), limits: of(holder, "limits") }
+fn requirements_of(holder: &Value) -> Requirements {
+    Requirements { requests: quantities_of(holder, "requests"), limits: quantities_of(holder, "limits") }
 }
 
 /// The total resources of a pod: those of its containers, or its pod-level resources.
-fn asked_by_pod(spec: &Value) -> Asked {
+fn pod_requirements(spec: &Value) -> Requirements {
     let total = |which: &str| {
-        let mut sum = together(spec, |container| of(container, which));
-        for (name, quantity) in of(spec, which).0.into_iter().filter(|(name, _)| name == "cpu" || name == "memory") {
+        let mut sum = aggregate_containers(spec, |container| quantities_of(container, which));
+        for (name, quantity) in
+            quantities_of(spec, which).0.into_iter().filter(|(name, _)| name == "cpu" || name == "memory")
+        {
             sum.0.insert(name, quantity);
         }
         sum
     };
-    Asked { requests: total("requests"), limits: total("limits") }
+    Requirements { requests: total("requests"), limits: total("limits") }
 }
 
 fn check(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) {
@@ -287,14 +289,14 @@ fn check(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) 
     match (resource, text(item, "type")) {
         ("pods", "Container") => {
             for container in list(spec, "containers").iter().chain(list(spec, "initContainers")) {
-                judge(item, "Container", &asked(container), wrong);
+                check_bounds(item, "Container", &requirements_of(container), wrong);
             }
         }
-        ("pods", "Pod") => judge(item, "Pod", &asked_by_pod(spec), wrong),
+        ("pods", "Pod") => check_bounds(item, "Pod", &pod_requirements(spec), wrong),
         ("persistentvolumeclaims", kind @ "PersistentVolumeClaim") => {
-            let claim = Asked { requests: of(spec, "requests"), limits: Quantities::default() };
+            let claim = Requirements { requests: quantities_of(spec, "requests"), limits: Quantities::default() };
             for (name, least) in entries(item, "min") {
-                wrong.extend(at_least(kind, name, &least, &claim));
+                wrong.extend(check_min(kind, name, &least, &claim));
             }
             for (name, most) in entries(item, "max") {
                 let shown = most.canonical();
@@ -314,19 +316,19 @@ fn check(resource: &str, item: &Value, object: &Value, wrong: &mut Vec<String>) 
     }
 }
 
-fn judge(item: &Value, kind: &str, asked: &Asked, wrong: &mut Vec<String>) {
+fn check_bounds(item: &Value, kind: &str, asked: &Requirements, wrong: &mut Vec<String>) {
     for (name, least) in entries(item, "min") {
-        wrong.extend(at_least(kind, name, &least, asked));
+        wrong.extend(check_min(kind, name, &least, asked));
     }
     for (name, most) in entries(item, "max") {
-        wrong.extend(at_most(kind, name, &most, asked));
+        wrong.extend(check_max(kind, name, &most, asked));
     }
     for (name, ratio) in entries(item, "maxLimitRequestRatio") {
-        wrong.extend(within_ratio(kind, name, &ratio, asked));
+        wrong.extend(check_ratio(kind, name, &ratio, asked));
     }
 }
 
-fn at_least(kind: &str, name: &str, least: &Quantity, asked: &Asked) -> Option<String> {
+fn check_min(kind: &str, name: &str, least: &Quantity, asked: &Requirements) -> Option<String> {
     let words = format!("minimum {name} usage per {kind} is {}", least.canonical());
     let below = |amount: &&Quantity| *amount < least;
     let Some(request) = asked.requests.0.get(name) else { return Some(format!("{words}.  No request is specified")) };
@@ -336,7 +338,7 @@ fn at_least(kind: &str, name: &str, least: &Quantity, asked: &Asked) -> Option<S
     asked.limits.0.get(name).filter(below).map(|limit| format!("{words}, but limit is {}", limit.canonical()))
 }
 
-fn at_most(kind: &str, name: &str, most: &Quantity, asked: &Asked) -> Option<String> {
+fn check_max(kind: &str, name: &str, most: &Quantity, asked: &Requirements) -> Option<String> {
     let words = format!("maximum {name} usage per {kind} is {}", most.canonical());
     let above = |amount: &&Quantity| *amount > most;
     let Some(limit) = asked.limits.0.get(name) else { return Some(format!("{words}.  No limit is specified")) };
@@ -346,7 +348,7 @@ fn at_most(kind: &str, name: &str, most: &Quantity, asked: &Asked) -> Option<Str
     asked.requests.0.get(name).filter(above).map(|request| format!("{words}, but request is {}", request.canonical()))
 }
 
-fn within_ratio(kind: &str, name: &str, ratio: &Quantity, asked: &Asked) -> Option<String> {
+fn check_ratio(kind: &str, name: &str, ratio: &Quantity, asked: &Requirements) -> Option<String> {
     let words = format!("{name} max limit to request ratio per {kind} is {}", ratio.canonical());
     let given = |amounts: &Quantities| amounts.0.get(name).copied().filter(|amount| !amount.is_zero());
     let Some(request) = given(&asked.requests) else {
@@ -355,6 +357,6 @@ fn within_ratio(kind: &str, name: &str, ratio: &Quantity, asked: &Asked) -> Opti
     let Some(limit) = given(&asked.limits) else {
         return Some(format!("{words}, but no limit is specified or limit is 0"));
     };
-    let found = divided(&limit, &request);
+    let found = ratio_of(&limit, &request);
     (found > ratio.as_nanos() as f64 / 1e9).then(|| format!("{words}, but provided ratio is {found:.6}"))
 }

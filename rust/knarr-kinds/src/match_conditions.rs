@@ -13,12 +13,13 @@ use knarr_value::Value;
 
 use crate::text;
 
-pub const NATIVES: Natives = Natives { rules: &[("matchConditions", Rule::Plain(of_webhook))], ..Natives::NONE };
+pub const NATIVES: Natives =
+    Natives { rules: &[("matchConditions", Rule::Plain(validate_webhook_conditions))], ..Natives::NONE };
 
 const CONDITIONS_MAX: usize = 64;
 
 /// Validates a webhook's conditions, unless an update leaves them unchanged.
-fn of_webhook(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_webhook_conditions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old != Some(scope.value) {
         check(scope.value, &Environment::new(false), scope.path, errors);
     }
@@ -54,10 +55,10 @@ pub fn check(conditions: &Value, environment: &Environment, path: &Path<'_>, err
 
 /// Compiles an expression and reports its errors.
 pub fn compile(source: &str, environment: &Environment, wanted: &[Type], path: String, errors: &mut Vec<FieldError>) {
-    errors.extend(environment.compile(source, wanted).err().map(|error| refusal(source, &error, path)));
+    errors.extend(environment.compile(source, wanted).err().map(|error| to_field_error(source, &error, path)));
 }
 
-pub fn refusal(source: &str, error: &Error, path: String) -> FieldError {
+pub fn to_field_error(source: &str, error: &Error, path: String) -> FieldError {
     match error {
         Error::Constant(_) => FieldError { path, reason: Reason::Internal, value: None, detail: error.to_string() },
         Error::Source(_) | Error::Result(_) => FieldError::invalid(path, source, error.to_string()),

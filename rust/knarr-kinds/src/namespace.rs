@@ -1,8 +1,8 @@
 //! Namespace: its finalizers, the label with its name, its deletion, and the admission plugin NamespaceLifecycle, which
 //! refuses new objects in a namespace that is missing or being deleted.
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found, not_found};
-use knarr_schema::behavior::{Behavior, Deletion, Going};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, not_found};
+use knarr_schema::behavior::{Behavior, DeleteAction, Deletion};
 use knarr_schema::library::{Rule, with};
 use knarr_schema::metadata::{self, FOREGROUND, ORPHAN};
 use knarr_schema::rules::Scope;
@@ -10,28 +10,28 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 use serde::Deserialize;
 
-use crate::{behavior, plugin, sort};
+use crate::{build_behavior, build_plugin, sort};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("finalizers", Rule::With(|given| with(given, finalizers)))],
-    defaults: &[("namespaceLabel", label)],
+    rules: &[("finalizers", Rule::With(|given| with(given, validate_finalizers)))],
+    defaults: &[("namespaceLabel", set_name_label)],
     steps: &[("namespaceFinalizer", add_finalizer)],
-    plugins: &[("NamespaceLifecycle", plugin::<NamespaceLifecycle>)],
-    behaviors: &[("namespace", behavior::<Namespaces>)],
+    plugins: &[("NamespaceLifecycle", build_plugin::<NamespaceLifecycle>)],
+    behaviors: &[("namespace", build_behavior::<NamespaceBehavior>)],
     ..Natives::NONE
 };
 
 /// Options of the finalizer rule.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Finalizers {
+struct FinalizerOptions {
     /// Errors name each finalizer, not the list.
     #[serde(default)]
     each: bool,
 }
 
 /// Checks a namespace's own finalizers: each must have a domain, or be one of Kubernetes'.
-fn finalizers(given: &Finalizers, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_finalizers(given: &FinalizerOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (index, name) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let name = name.as_str().unwrap_or("");
         let path = if given.each { scope.path.index(index).text() } else { scope.path.text() };
@@ -47,7 +47,7 @@ fn finalizers(given: &Finalizers, scope: &Scope<'_>, errors: &mut Vec<FieldError
 }
 
 /// Sets the label with the namespace's name, for selectors.
-fn label(namespace: &mut Value) {
+fn set_name_label(namespace: &mut Value) {
     let name = namespace.str_at(&["metadata", "name"]).to_string();
     if name.is_empty() {
         return;
@@ -76,20 +76,20 @@ struct NamespaceLifecycle {
     immortal: Vec<String>,
 }
 
-fn about_namespaces(request: &AdmissionRequest<'_>) -> bool {
+fn is_namespace_request(request: &AdmissionRequest<'_>) -> bool {
     request.group.is_empty() && request.resource == "namespaces"
 }
 
 impl Plugin for NamespaceLifecycle {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, _: &Value, reads: &mut Vec<Read>) {
-        let inside = !request.namespace.is_empty() && !about_namespaces(request);
+        let inside = !request.namespace.is_empty() && !is_namespace_request(request);
         if pass == Pass::Mutate && inside && request.operation != Operation::Delete {
             reads.push(Read::new("", "namespaces", "", request.namespace));
         }
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
-        if about_namespaces(request) {
+    fn mutate(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
+        if is_namespace_request(request) {
             let immortal = self.immortal.iter().any(|name| name == request.name);
             if request.operation == Operation::Delete && immortal {
                 return Err(request.forbidden(value, "this namespace may not be deleted"));
@@ -99,7 +99,7 @@ impl Plugin for NamespaceLifecycle {
         if request.namespace.is_empty() || request.operation == Operation::Delete {
             return Ok(());
         }
-        let Some(namespace) = found(reads, "namespaces", request.namespace) else {
+        let Some(namespace) = find_object(reads, "namespaces", request.namespace) else {
             return Err(not_found("namespaces", request.namespace));
         };
         if request.operation != Operation::Create || namespace.str_at(&["status", "phase"]) != "Terminating" {
@@ -120,17 +120,17 @@ impl Plugin for NamespaceLifecycle {
 /// A deleted namespace first becomes Terminating. It is removed when it has no more finalizers (including
 /// `spec.finalizers`).
 #[derive(Deserialize)]
-struct Namespaces {}
+struct NamespaceBehavior {}
 
-impl Behavior for Namespaces {
+impl Behavior for NamespaceBehavior {
     fn is_held(&self, namespace: &Value) -> bool {
         namespace.path(&["spec", "finalizers"]).and_then(Value::as_list).is_some_and(|list| !list.is_empty())
     }
 
-    fn delete(&self, old: &Value, deletion: &Deletion<'_>) -> Option<Going> {
-        if metadata::deleting(old) {
+    fn delete(&self, old: &Value, deletion: &Deletion<'_>) -> Option<DeleteAction> {
+        if metadata::is_deleting(old) {
             let held = self.is_held(old) || metadata::has_finalizers(old);
-            return Some(if held { Going::Leave } else { Going::Remove });
+            return Some(if held { DeleteAction::Leave } else { DeleteAction::Remove });
         }
         let mut new = old.clone();
         metadata::set(&mut new, "deletionTimestamp", metadata::timestamp(deletion.now));
@@ -148,6 +148,6 @@ impl Behavior for Namespaces {
             }
         }
         metadata::set_finalizers(&mut new, &finalizers);
-        Some(Going::Mark(new))
+        Some(DeleteAction::Mark(new))
     }
 }

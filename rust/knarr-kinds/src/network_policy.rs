@@ -11,16 +11,16 @@ use crate::text;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("endPortNeedsNumber", Rule::Plain(end_needs_number)),
-        ("endPort", Rule::Plain(end)),
-        ("ipBlock", Rule::Plain(ip_block)),
-        ("networkWarnings", Rule::Plain(warnings)),
+        ("endPortNeedsNumber", Rule::Plain(validate_numeric_port)),
+        ("endPort", Rule::Plain(validate_end_port)),
+        ("ipBlock", Rule::Plain(validate_ip_block)),
+        ("networkWarnings", Rule::Plain(warn_about_cidrs)),
     ],
     ..Natives::NONE
 };
 
 /// Checks that `endPort` is used only with a numeric `port`.
-fn end_needs_number(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_numeric_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let missing = match scope.get("port") {
         Value::Int(_) => return,
         Value::Null => "may not be specified when `port` is not specified",
@@ -31,7 +31,7 @@ fn end_needs_number(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn end(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_end_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (Value::Int(first), Value::Int(last)) = (scope.get("port"), scope.get("endPort")) else { return };
     let place = scope.path.child("endPort");
     if last < first {
@@ -56,7 +56,7 @@ impl Network {
     }
 
     /// The address with its host bits cleared.
-    fn first(self) -> IpAddr {
+    fn network_address(self) -> IpAddr {
         let kept = |size: u32| u128::MAX.checked_shl(size - self.bits.min(size)).unwrap_or(0);
         match self.address {
             IpAddr::V4(v4) => IpAddr::from((u32::from(v4) & kept(32) as u32).to_be_bytes()),
@@ -66,11 +66,11 @@ impl Network {
 
     fn contains(self, other: Self) -> bool {
         let within = Self { address: other.address, bits: self.bits };
-        self.address.is_ipv4() == other.address.is_ipv4() && within.first() == self.first()
+        self.address.is_ipv4() == other.address.is_ipv4() && within.network_address() == self.network_address()
     }
 }
 
-fn ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let invalid = |text: &str| formats::by_name("cidr").map(|format| format(text)).unwrap_or_default();
     let cidr = scope.text("cidr");
     if cidr.is_empty() {
@@ -95,7 +95,7 @@ fn ip_block(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Warns about CIDRs in a non-standard form.
-fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_cidrs(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let spec = scope.get("spec");
     for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
         for (i, rule) in list(spec, direction).iter().enumerate() {
@@ -118,10 +118,10 @@ fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
 fn warn(place: &str, given: &str, lines: &mut Vec<FieldError>) {
     let Some(network) = Network::parse(given) else { return };
     let size = if network.address.is_ipv4() { 32 } else { 128 };
-    let usual = format!("{}/{}", formats::canonical_ip(network.first()), network.bits);
+    let usual = format!("{}/{}", formats::canonical_ip(network.network_address()), network.bits);
     let mut say = |words: String| lines.push(FieldError::invalid(place, Value::Null, words));
     let quoted = |text: &str| knarr_schema::error::quote(text);
-    let (shown, ambiguous) = (quoted(given), network.first() != network.address);
+    let (shown, ambiguous) = (quoted(given), network.network_address() != network.address);
     if ambiguous {
         let single = format!("{}/{size}", formats::canonical_ip(network.address));
         let (usual, single) = (quoted(&usual), quoted(&single));

@@ -2,13 +2,15 @@
 //! names none. There is at most one default class, and the system's own classes cannot be deleted.
 
 use knarr_schema::Natives;
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, all, found};
+use knarr_schema::admission::{
+    AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
+};
 use knarr_value::Value;
 use serde::Deserialize;
 
-use crate::plugin;
+use crate::build_plugin;
 
-pub const NATIVES: Natives = Natives { plugins: &[("Priority", plugin::<Priority>)], ..Natives::NONE };
+pub const NATIVES: Natives = Natives { plugins: &[("Priority", build_plugin::<Priority>)], ..Natives::NONE };
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -17,8 +19,8 @@ struct Priority {}
 const GROUP: &str = "scheduling.k8s.io";
 const CLASSES: &str = "priorityclasses";
 /// The prefix of the system's classes; the kind's rules reserve it.
-const SYSTEM: &str = "system-";
-const LOWER: &str = "PreemptLowerPriority";
+const SYSTEM_PREFIX: &str = "system-";
+const PREEMPT_LOWER: &str = "PreemptLowerPriority";
 
 fn is_default(class: &Value) -> bool {
     class.get("globalDefault").and_then(Value::as_bool) == Some(true)
@@ -31,7 +33,7 @@ fn value(class: &Value) -> i64 {
 /// The default class. There should be only one. If an older version allowed several, the one with the lowest value is
 /// used, as in Kubernetes.
 fn default_class<'r>(reads: Reads<'r>) -> Option<&'r Value> {
-    all(reads, CLASSES).filter(|class| is_default(class)).min_by_key(|class| value(class))
+    find_objects(reads, CLASSES).filter(|class| is_default(class)).min_by_key(|class| value(class))
 }
 
 impl Plugin for Priority {
@@ -48,23 +50,23 @@ impl Plugin for Priority {
         reads.extend(wanted.map(|name| Read::new(GROUP, CLASSES, "", name)));
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         match request.operation {
             _ if request.resource == CLASSES || !request.subresource.is_empty() => {}
-            Operation::Create => new_pod(request, pod, reads)?,
-            Operation::Update => changed_pod(request, pod),
+            Operation::Create => admit_new_pod(request, pod, reads)?,
+            Operation::Update => admit_pod_update(request, pod),
             Operation::Delete => {}
         }
         Ok(())
     }
 
-    fn validate(&self, request: &AdmissionRequest<'_>, class: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn validate(&self, request: &AdmissionRequest<'_>, class: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         if request.resource != CLASSES || !request.subresource.is_empty() {
             return Ok(());
         }
         let name = class.str_at(&["metadata", "name"]);
         if request.operation == Operation::Delete {
-            if name.starts_with(SYSTEM) {
+            if name.starts_with(SYSTEM_PREFIX) {
                 return Err(request.forbidden(class, "this is a system priority class and cannot be deleted"));
             }
             return Ok(());
@@ -81,7 +83,7 @@ impl Plugin for Priority {
 }
 
 /// A field that is missing in an update keeps its value.
-fn changed_pod(request: &AdmissionRequest<'_>, pod: &mut Value) {
+fn admit_pod_update(request: &AdmissionRequest<'_>, pod: &mut Value) {
     for field in ["priority", "preemptionPolicy"] {
         let kept = request.old.and_then(|old| old.path(&["spec", field])).filter(|v| !v.is_null()).cloned();
         if let (None | Some(Value::Null), Some(kept)) = (pod.path(&["spec", field]), kept) {
@@ -90,15 +92,15 @@ fn changed_pod(request: &AdmissionRequest<'_>, pod: &mut Value) {
     }
 }
 
-fn new_pod(request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+fn admit_new_pod(request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
     let name = pod.str_at(&["spec", "priorityClassName"]).to_string();
-    let class = if name.is_empty() { default_class(reads) } else { found(reads, CLASSES, &name) };
+    let class = if name.is_empty() { default_class(reads) } else { find_object(reads, CLASSES, &name) };
     if class.is_none() && !name.is_empty() {
         return Err(request.forbidden(pod, format!("no PriorityClass with name {name} was found")));
     }
     let priority = class.map_or(0, value);
     let policy = match class.map_or("", |class| class.str_at(&["preemptionPolicy"])) {
-        "" => LOWER,
+        "" => PREEMPT_LOWER,
         policy => policy,
     };
     if let Some(given) = pod.path(&["spec", "priority"]).and_then(Value::as_i64)

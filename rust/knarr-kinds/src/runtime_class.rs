@@ -3,30 +3,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object};
 use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, Natives};
 use knarr_value::{Map, Quantity, Value};
 use serde::Deserialize;
 
 use crate::pod::{check_limits, deprecated_label};
-use crate::{go_struct, plugin, sort, text};
+use crate::{build_plugin, go_struct, sort, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("podOverhead", Rule::Plain(overhead)),
-        ("classTolerations", Rule::Plain(tolerations)),
-        ("nodeLabelWarnings", Rule::Plain(label_warnings)),
+        ("podOverhead", Rule::Plain(validate_overhead)),
+        ("classTolerations", Rule::Plain(validate_tolerations)),
+        ("nodeLabelWarnings", Rule::Plain(warn_about_label)),
     ],
-    plugins: &[("RuntimeClass", plugin::<RuntimeClass>)],
+    plugins: &[("RuntimeClass", build_plugin::<RuntimeClass>)],
     ..Natives::NONE
 };
 
 /// Checks `overhead`: its amounts are validated like the limits of a container.
-fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut resources = Map::new();
     resources.insert("limits", scope.get("podFixed").clone());
     let resources = Value::Map(resources);
@@ -34,7 +34,7 @@ fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks the tolerations of a class: no two may differ only in their seconds.
-fn tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let key = |one: &Value| ["key", "operator", "value", "effect"].map(|field| text(one, field).to_owned());
     let mut seen = BTreeSet::new();
@@ -56,7 +56,7 @@ fn tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a node selector: warns about deprecated labels.
-fn label_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_label(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     for (key, _) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
         if let Some(words) = deprecated_label(key) {
             lines.push(FieldError::invalid(scope.path.text(), &key[..], words));
@@ -82,12 +82,12 @@ impl Plugin for RuntimeClass {
         }
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !applies(request) {
             return Ok(());
         }
         let name = pod.str_at(&["spec", "runtimeClassName"]).to_owned();
-        let class = found(reads, CLASSES, &name);
+        let class = find_object(reads, CLASSES, &name);
         if class.is_none() && !name.is_empty() {
             let why = format!("pod rejected: RuntimeClass {} not found", quote(&name));
             return Err(request.forbidden(pod, why));
@@ -144,7 +144,7 @@ fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
         pod.set_path(&["spec", "nodeSelector"], Value::Map(selector));
     }
     let list = |value: &Value, path: &[&str]| value.path(path).and_then(Value::as_list).unwrap_or(&[]).to_vec();
-    let merged = merge([list(pod, &["spec", "tolerations"]), list(scheduling, &["tolerations"])].concat());
+    let merged = merge_tolerations([list(pod, &["spec", "tolerations"]), list(scheduling, &["tolerations"])].concat());
     if !merged.is_empty() {
         pod.set_path(&["spec", "tolerations"], Value::List(merged));
     }
@@ -152,29 +152,29 @@ fn add_scheduling(class: &Value, pod: &mut Value) -> Result<(), String> {
 }
 
 /// Removes tolerations that others cover. Of equal ones, the first is kept.
-fn merge(all: Vec<Value>) -> Vec<Value> {
-    fn place(one: &Value) -> (&str, &str) {
+fn merge_tolerations(all: Vec<Value>) -> Vec<Value> {
+    fn key_and_value(one: &Value) -> (&str, &str) {
         (text(one, "key"), if text(one, "operator") == "Exists" { "" } else { text(one, "value") })
     }
     let mut by_place: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, one) in all.iter().enumerate() {
-        by_place.entry(place(one)).or_default().push(index);
+        by_place.entry(key_and_value(one)).or_default().push(index);
     }
     let mut kept = vec![false; all.len()];
     for (index, one) in all.iter().enumerate() {
         knarr_cel::interrupt::check();
         // Only a toleration with the same key and value, or with a wildcard, can cover this one.
-        let places = [place(one), (text(one, "key"), ""), ("", "")];
+        let places = [key_and_value(one), (text(one, "key"), ""), ("", "")];
         let mut others = places.iter().filter_map(|place| by_place.get(place)).flatten();
-        kept[index] =
-            !others.any(|&at| (if at <= index { kept[at] } else { !same(&all[at], one) }) && includes(&all[at], one));
+        kept[index] = !others
+            .any(|&at| (if at <= index { kept[at] } else { !semantic_eq(&all[at], one) }) && covers(&all[at], one));
     }
     all.into_iter().zip(kept).filter_map(|(one, kept)| kept.then_some(one)).collect()
 }
 
 /// Whether a toleration covers everything that another one tolerates.
-fn includes(wide: &Value, narrow: &Value) -> bool {
-    if same(wide, narrow) {
+fn covers(wide: &Value, narrow: &Value) -> bool {
+    if semantic_eq(wide, narrow) {
         return true;
     }
     let every_key = text(wide, "key").is_empty() && text(wide, "operator") == "Exists";
@@ -214,8 +214,8 @@ mod tests {
         let short = tolerates("a", "Exists", "NoExecute", Some(5));
         let long = tolerates("a", "Exists", "NoExecute", None);
         let other = tolerates("b", "Equal", "NoSchedule", None);
-        assert_eq!(merge(vec![short.clone(), other.clone(), all.clone()]), [all]);
-        assert_eq!(merge(vec![short.clone(), long.clone(), other.clone()]), [long.clone(), other.clone()]);
-        assert_eq!(merge(vec![other.clone(), short.clone(), other.clone()]), [other, short]);
+        assert_eq!(merge_tolerations(vec![short.clone(), other.clone(), all.clone()]), [all]);
+        assert_eq!(merge_tolerations(vec![short.clone(), long.clone(), other.clone()]), [long.clone(), other.clone()]);
+        assert_eq!(merge_tolerations(vec![other.clone(), short.clone(), other.clone()]), [other, short]);
     }
 }

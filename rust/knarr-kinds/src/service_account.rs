@@ -3,14 +3,15 @@
 
 use knarr_pod::{MIRROR, ReferenceKind, refers_to};
 use knarr_schema::Natives;
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found, push};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, append_at, find_object};
 use knarr_schema::error::quote;
 use knarr_value::{Map, Value};
 use serde::Deserialize;
 
-use crate::{by_field, plugin, text};
+use crate::{build_plugin, index_by_field, text};
 
-pub const NATIVES: Natives = Natives { plugins: &[("ServiceAccount", plugin::<ServiceAccount>)], ..Natives::NONE };
+pub const NATIVES: Natives =
+    Natives { plugins: &[("ServiceAccount", build_plugin::<ServiceAccount>)], ..Natives::NONE };
 
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
@@ -24,9 +25,9 @@ fn default_expiration_seconds() -> i64 {
     3607
 }
 
-const ENFORCE: &str = "kubernetes.io/enforce-mountable-secrets";
+const ENFORCE_ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const VOLUME: &str = "kube-api-access-";
+const VOLUME_PREFIX: &str = "kube-api-access-";
 
 fn account_name(pod: &Value) -> &str {
     match pod.str_at(&["spec", "serviceAccountName"]) {
@@ -54,9 +55,9 @@ fn adds_containers(request: &AdmissionRequest<'_>) -> bool {
     request.subresource == "ephemeralcontainers"
 }
 
-fn account_of<'r>(request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'r>) -> Result<&'r Value, Denied> {
+fn account_of<'r>(request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'r>) -> Result<&'r Value, Denial> {
     let (namespace, name) = (request.namespace, account_name(pod));
-    found(reads, "serviceaccounts", name).ok_or_else(|| {
+    find_object(reads, "serviceaccounts", name).ok_or_else(|| {
         let why =
             format!("error looking up service account {namespace}/{name}: serviceaccount {} not found", quote(name));
         request.forbidden(pod, why)
@@ -75,19 +76,19 @@ impl Plugin for ServiceAccount {
         }
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !applies(request) {
             return Ok(());
         }
         if is_mirror(pod) {
-            return mirror(request, pod);
+            return validate_mirror_pod(request, pod);
         }
         let name = account_name(pod).to_string();
         let account = account_of(request, pod, reads)?;
         // Both fields are stored; the second is the deprecated alias.
         pod.set_path(&["spec", "serviceAccountName"], name.as_str());
         pod.set_path(&["spec", "serviceAccount"], name.as_str());
-        if automount(account, pod) {
+        if should_automount(account, pod) {
             self.mount_token(pod, request.suffix);
         }
         if list(pod, &["spec", "imagePullSecrets"]).is_empty() {
@@ -100,22 +101,24 @@ impl Plugin for ServiceAccount {
     }
 
     /// Runs again after webhooks, which may have added references to Secrets.
-    fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !applies(request) && !adds_containers(request) {
             return Ok(());
         }
         if is_mirror(pod) {
-            return mirror(request, pod);
+            return validate_mirror_pod(request, pod);
         }
         let account = account_of(request, pod, reads)?;
-        if !matches!(account.str_at(&["metadata", "annotations", ENFORCE]), "1" | "t" | "T" | "true" | "TRUE" | "True")
-        {
+        if !matches!(
+            account.str_at(&["metadata", "annotations", ENFORCE_ANNOTATION]),
+            "1" | "t" | "T" | "true" | "TRUE" | "True"
+        ) {
             return Ok(());
         }
         let checked = if adds_containers(request) {
-            limit_variables(account, pod, "ephemeralContainers", "ephemeral container")
+            check_env_secrets(account, pod, "ephemeralContainers", "ephemeral container")
         } else {
-            limit_secrets(account, pod)
+            check_mountable_secrets(account, pod)
         };
         checked.map_err(|why| request.forbidden(pod, why))
     }
@@ -123,9 +126,10 @@ impl Plugin for ServiceAccount {
 
 impl ServiceAccount {
     fn mount_token(&self, pod: &mut Value, suffix: &str) {
-        let existing = list(pod, &["spec", "volumes"]).iter().map(|v| text(v, "name")).find(|n| n.starts_with(VOLUME));
+        let existing =
+            list(pod, &["spec", "volumes"]).iter().map(|v| text(v, "name")).find(|n| n.starts_with(VOLUME_PREFIX));
         let has_volume = existing.is_some();
-        let name = existing.map_or_else(|| format!("{VOLUME}{suffix}"), str::to_string);
+        let name = existing.map_or_else(|| format!("{VOLUME_PREFIX}{suffix}"), str::to_string);
         let mut mount = Map::new();
         mount.insert("name", name.as_str());
         mount.insert("readOnly", true);
@@ -137,17 +141,17 @@ impl ServiceAccount {
             for container in containers.into_iter().flatten() {
                 let mounted = list(container, &["volumeMounts"]).iter().any(|m| text(m, "mountPath") == MOUNT_PATH);
                 if !mounted {
-                    push(container, &[], "volumeMounts", mount.clone());
+                    append_at(container, &[], "volumeMounts", mount.clone());
                     needed = true;
                 }
             }
         }
         if needed && !has_volume {
-            push(pod, &["spec"], "volumes", self.volume(&name));
+            append_at(pod, &["spec"], "volumes", self.token_volume(&name));
         }
     }
 
-    fn volume(&self, name: &str) -> Value {
+    fn token_volume(&self, name: &str) -> Value {
         let object = |fields: Vec<(&str, Value)>| {
             let mut map = Map::new();
             for (key, value) in fields {
@@ -171,12 +175,12 @@ impl ServiceAccount {
     }
 }
 
-fn automount(account: &Value, pod: &Value) -> bool {
+fn should_automount(account: &Value, pod: &Value) -> bool {
     let of_pod = pod.path(&["spec", "automountServiceAccountToken"]).and_then(Value::as_bool);
     of_pod.or_else(|| account.get("automountServiceAccountToken").and_then(Value::as_bool)).unwrap_or(true)
 }
 
-fn mirror(request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), Denied> {
+fn validate_mirror_pod(request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), Denial> {
     if !pod.str_at(&["spec", "serviceAccountName"]).is_empty() {
         return Err(request.forbidden(pod, "a mirror pod may not reference service accounts"));
     }
@@ -194,9 +198,9 @@ fn mirror(request: &AdmissionRequest<'_>, pod: &Value) -> Result<(), Denied> {
 }
 
 /// Only the account's own secrets may be mounted, if its annotation says so.
-fn limit_secrets(account: &Value, pod: &Value) -> Result<(), String> {
+fn check_mountable_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
-    let allowed = by_field(list(account, &["secrets"]), "name");
+    let allowed = index_by_field(list(account, &["secrets"]), "name");
     for volume in list(pod, &["spec", "volumes"]) {
         let Some(secret) = volume.get("secret") else { continue };
         let secret = text(secret, "secretName");
@@ -206,9 +210,9 @@ fn limit_secrets(account: &Value, pod: &Value) -> Result<(), String> {
             ));
         }
     }
-    limit_variables(account, pod, "initContainers", "init container")?;
-    limit_variables(account, pod, "containers", "container")?;
-    let allowed = by_field(list(account, &["imagePullSecrets"]), "name");
+    check_env_secrets(account, pod, "initContainers", "init container")?;
+    check_env_secrets(account, pod, "containers", "container")?;
+    let allowed = index_by_field(list(account, &["imagePullSecrets"]), "name");
     for (index, secret) in list(pod, &["spec", "imagePullSecrets"]).iter().enumerate() {
         let secret = text(secret, "name");
         if !allowed.contains_key(secret) {
@@ -222,9 +226,9 @@ fn limit_secrets(account: &Value, pod: &Value) -> Result<(), String> {
 
 /// Checks that the containers in `field` use only the account's Secrets in their environment. Messages call them
 /// `word`.
-fn limit_variables(account: &Value, pod: &Value, field: &str, word: &str) -> Result<(), String> {
+fn check_env_secrets(account: &Value, pod: &Value, field: &str, word: &str) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
-    let allowed = by_field(list(account, &["secrets"]), "name");
+    let allowed = index_by_field(list(account, &["secrets"]), "name");
     for container in list(pod, &["spec", field]) {
         let name = text(container, "name");
         for env in list(container, &["env"]) {

@@ -12,7 +12,7 @@ use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
 use knarr_schema::library::Rule;
 use knarr_schema::metadata;
 use knarr_schema::rules::Scope;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Value, value};
@@ -20,24 +20,27 @@ use serde::Deserialize;
 
 use crate::network::Network;
 use crate::service::ip_key;
-use crate::{behavior, go_struct, text};
+use crate::{build_behavior, go_struct, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("serviceCidrs", Rule::Plain(ranges)),
-        ("serviceCidrsUpdate", Rule::Plain(changed_ranges)),
-        ("sameParent", Rule::Plain(same_parent)),
+        ("serviceCidrs", Rule::Plain(validate_ranges)),
+        ("serviceCidrsUpdate", Rule::Plain(validate_changed_ranges)),
+        ("sameParent", Rule::Plain(validate_parent_unchanged)),
     ],
-    cells: &[("ipaddress.parent", parent)],
-    behaviors: &[("serviceCidr", behavior::<Ranges>), ("ipAddress", behavior::<Addresses>)],
+    cells: &[("ipaddress.parent", parent_cell)],
+    behaviors: &[
+        ("serviceCidr", build_behavior::<ServiceCidrBehavior>),
+        ("ipAddress", build_behavior::<IpAddressBehavior>),
+    ],
     ..Natives::NONE
 };
 
 /// The prefix of the keys of ranges.
-pub const HELD: &str = "servicecidrs/";
+pub const KEY_PREFIX: &str = "servicecidrs/";
 
 /// An IPv4 range with space for Services.
-pub fn range(text: &str) -> Option<Network> {
+pub fn parse_range(text: &str) -> Option<Network> {
     let (address, prefix) = text.split_once('/')?;
     let (address, prefix) = (address.parse().ok()?, prefix.parse().ok()?);
     (8..=30).contains(&prefix).then_some(Network { address, prefix })
@@ -45,9 +48,9 @@ pub fn range(text: &str) -> Option<Network> {
 
 /// A ServiceCIDR owns its ranges until its deletion is requested.
 #[derive(Deserialize)]
-struct Ranges {}
+struct ServiceCidrBehavior {}
 
-impl Behavior for Ranges {
+impl Behavior for ServiceCidrBehavior {
     fn allocate(
         &self,
         cluster: &dyn Cluster,
@@ -57,10 +60,10 @@ impl Behavior for Ranges {
     ) -> Result<Claims, Refusal> {
         let name = metadata::name(new);
         let cidrs = new.path(&["spec", "cidrs"]).and_then(Value::as_list).unwrap_or(&[]);
-        let usable = cidrs.iter().filter_map(Value::as_str).filter(|cidr| range(cidr).is_some());
+        let usable = cidrs.iter().filter_map(Value::as_str).filter(|cidr| parse_range(cidr).is_some());
         let going = !new.str_at(&["metadata", "deletionTimestamp"]).is_empty();
         let wanted: BTreeSet<String> =
-            if going { BTreeSet::new() } else { usable.map(|cidr| format!("{HELD}{cidr}/{name}")).collect() };
+            if going { BTreeSet::new() } else { usable.map(|cidr| format!("{KEY_PREFIX}{cidr}/{name}")).collect() };
         let has = ranges_of(cluster, name);
         let (take, release) = (&wanted - &has, &has - &wanted);
         Ok(Claims { holder: name.to_owned(), take, release })
@@ -72,18 +75,18 @@ impl Behavior for Ranges {
 }
 
 fn ranges_of(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
-    let held = cluster.held(HELD).into_iter();
+    let held = cluster.reserved_keys(KEY_PREFIX).into_iter();
     held.filter(|key| key.rsplit_once('/').is_some_and(|(_, by)| by == name))
-        .map(|key| format!("{HELD}{key}"))
+        .map(|key| format!("{KEY_PREFIX}{key}"))
         .collect()
 }
 
 /// An IPAddress reserves its address, unless its parent is a Service, which holds the reservation itself. A controller
 /// may write a Service's IPAddress after the Service has released the address.
 #[derive(Deserialize)]
-struct Addresses {}
+struct IpAddressBehavior {}
 
-impl Behavior for Addresses {
+impl Behavior for IpAddressBehavior {
     fn allocate(
         &self,
         cluster: &dyn Cluster,
@@ -111,7 +114,7 @@ fn address_key(object: &Value) -> Option<String> {
 const IMMUTABLE: &str = "field is immutable";
 
 /// Checks `spec.cidrs`: one range, or one of each family.
-fn ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     match list.len() {
         0 => return errors.push(FieldError::required(scope.path.text(), "at least one CIDR required")),
@@ -141,7 +144,7 @@ fn ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks `spec.cidrs` on update: a second range may be added, and nothing else may change.
-fn changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value.as_list().unwrap_or(&[]), scope.old.and_then(Value::as_list).unwrap_or(&[]));
     if new.len() != old.len() && (new.len(), old.len()) != (2, 1) {
         return errors.push(FieldError::invalid(scope.path.text(), Value::List(new.to_vec()), IMMUTABLE));
@@ -150,13 +153,13 @@ fn changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid(scope.path.index(index).text(), new.clone(), IMMUTABLE));
     }
     if new.len() > old.len() {
-        ranges(scope, errors);
+        validate_ranges(scope, errors);
     }
 }
 
 /// Checks an address's parent on update: it is immutable.
-fn same_parent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if scope.old.is_some_and(|old| !same(scope.value, old)) {
+fn validate_parent_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
         let fields = [("Group", "group"), ("Resource", "resource"), ("Namespace", "namespace"), ("Name", "name")];
         let shown = match scope.value {
             Value::Null => Value::Null,
@@ -166,7 +169,7 @@ fn same_parent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn parent(row: &Row<'_>) -> Value {
+fn parent_cell(row: &Row<'_>) -> Value {
     let Some(parent) = row.object.path(&["spec", "parentRef"]).filter(|parent| !parent.is_null()) else {
         return "<none>".into();
     };

@@ -8,14 +8,14 @@ use knarr_value::{Value, value};
 use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("statefulSetStrategy", Rule::Plain(strategy))],
-    steps: &[("claimedVolumes", claimed_volumes)],
+    rules: &[("statefulSetStrategy", Rule::Plain(validate_strategy))],
+    steps: &[("claimedVolumes", add_claim_volumes)],
     ..Natives::NONE
 };
 
 /// Checks `updateStrategy`: one of two types, of which only RollingUpdate has a partition. Printed like Go's internal
 /// structs.
-fn strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let rolling = match scope.get("rollingUpdate") {
         Value::Null => Value::Null,
         given => {
@@ -38,7 +38,7 @@ fn strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Adds a volume for each claim template to the pod template, as the controller will. It replaces a volume with the
 /// same name.
-fn claimed_volumes(spec: &mut Value, _old: Option<&Value>) {
+fn add_claim_volumes(spec: &mut Value, _old: Option<&Value>) {
     let names: Vec<String> =
         list(spec, "volumeClaimTemplates").iter().map(|claim| claim.str_at(&["metadata", "name"]).to_owned()).collect();
     if names.is_empty() {

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use knarr_schema::library::{Rule, with};
 use knarr_schema::path::Path;
 use knarr_schema::rules::Scope;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Map, Value};
@@ -17,29 +17,29 @@ use crate::{go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("driverName", Rule::Plain(driver_name)),
-        ("provisioner", Rule::Plain(provisioner)),
-        ("storageParameters", Rule::With(|given| with(given, parameters))),
-        ("lifecycleModes", Rule::Plain(lifecycle_modes)),
-        ("csiNodeDrivers", Rule::Plain(node_drivers)),
-        ("attachedMetadata", Rule::Plain(attached_metadata)),
-        ("attachmentError", Rule::Plain(attachment_error)),
-        ("sameAttachment", Rule::Plain(same_attachment)),
-        ("topologyWarnings", Rule::Plain(topology_warnings)),
+        ("driverName", Rule::Plain(validate_driver_name)),
+        ("provisioner", Rule::Plain(validate_provisioner)),
+        ("storageParameters", Rule::With(|given| with(given, validate_parameters))),
+        ("lifecycleModes", Rule::Plain(validate_lifecycle_modes)),
+        ("csiNodeDrivers", Rule::Plain(validate_node_drivers)),
+        ("attachedMetadata", Rule::Plain(validate_attached_metadata)),
+        ("attachmentError", Rule::Plain(validate_attachment_error)),
+        ("sameAttachment", Rule::Plain(validate_attachment_unchanged)),
+        ("topologyWarnings", Rule::Plain(warn_about_topology)),
     ],
-    steps: &[("noDrivers", no_drivers)],
-    cells: &[("csidriver.tokens", tokens)],
+    steps: &[("noDrivers", clear_empty_drivers)],
+    cells: &[("csidriver.tokens", tokens_cell)],
     ..Natives::NONE
 };
 
 /// The maximum total size of a map's keys and values, in bytes.
-const MAP_MAX: usize = 256 * 1024;
-const ERROR_MAX: usize = 1024;
+const MAP_BYTES_MAX: usize = 256 * 1024;
+const ERROR_BYTES_MAX: usize = 1024;
 const PARAMETERS_MAX: usize = 512;
 const NODE_ID_MAX: usize = 256;
 
 /// The name of a driver; capital letters are allowed.
-pub fn driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     if name.is_empty() {
         errors.push(FieldError::required(path.clone(), ""));
@@ -53,7 +53,7 @@ pub fn driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The name of a provisioner: a qualified name in lower case.
-fn provisioner(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_provisioner(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("").to_lowercase();
     if name.is_empty() {
         return errors.push(FieldError::required(scope.path.text(), ""));
@@ -76,7 +76,7 @@ fn size(value: &Value) -> usize {
 }
 
 /// The parameters of a class for its driver.
-fn parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.text();
     let count = scope.value.as_map().map_or(0, Map::len);
     if count > PARAMETERS_MAX {
@@ -85,8 +85,8 @@ fn parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError
     if scope.value.get("").is_some() {
         errors.push(FieldError::invalid(path(), "", "field can not be empty."));
     }
-    if size(scope.value) > MAP_MAX {
-        errors.push(FieldError::too_long(path(), MAP_MAX));
+    if size(scope.value) > MAP_BYTES_MAX {
+        errors.push(FieldError::too_long(path(), MAP_BYTES_MAX));
     }
     if given.required && count == 0 {
         errors.push(FieldError::required(path(), "must contain at least one key/value pair"));
@@ -94,7 +94,7 @@ fn parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError
 }
 
 /// Checks the list of a driver's modes; errors name the list.
-fn lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const MODES: [&str; 2] = ["Persistent", "Ephemeral"];
     for mode in scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).filter(|m| !MODES.contains(m)) {
         errors.push(FieldError::not_supported(scope.path.text(), mode, &MODES));
@@ -102,7 +102,7 @@ fn lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Kubernetes returns an empty list of drivers as null.
-fn no_drivers(node: &mut Value, _: Option<&Value>) {
+fn clear_empty_drivers(node: &mut Value, _: Option<&Value>) {
     if node.path(&["spec", "drivers"]).and_then(Value::as_list).is_some_and(<[Value]>::is_empty) {
         node.set_path(&["spec", "drivers"], Value::Null);
     }
@@ -110,14 +110,14 @@ fn no_drivers(node: &mut Value, _: Option<&Value>) {
 
 /// Checks the drivers of a node: they are well formed and unique, and for an existing one only the number of volumes
 /// may change.
-fn node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let drivers = scope.value.as_list().unwrap_or(&[]);
     let mut seen = BTreeSet::new();
     for (index, driver) in drivers.iter().enumerate() {
         let place = scope.path.index(index);
         let name = driver.get("name").cloned().unwrap_or_default();
-        driver_name(&Scope { value: &name, path: &place.field("name"), ..*scope }, errors);
-        node_driver(driver, &place, errors);
+        validate_driver_name(&Scope { value: &name, path: &place.field("name"), ..*scope }, errors);
+        validate_node_driver(driver, &place, errors);
         if !seen.insert(text(driver, "name")) {
             errors.push(FieldError::duplicate(place.child("name"), text(driver, "name")));
         }
@@ -132,15 +132,15 @@ fn node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.extend(formats::qualified_name(key).into_iter().map(|m| FieldError::invalid(place.text(), key, m)));
         }
     }
-    let olds = crate::by_field(scope.old.and_then(Value::as_list).unwrap_or(&[]), "name");
+    let olds = crate::index_by_field(scope.old.and_then(Value::as_list).unwrap_or(&[]), "name");
     for new in drivers {
-        if olds.get(text(new, "name")).is_some_and(|old| !same(new, old)) {
-            errors.push(FieldError::invalid(scope.path.text(), shown_driver(new), "field is immutable"));
+        if olds.get(text(new, "name")).is_some_and(|old| !semantic_eq(new, old)) {
+            errors.push(FieldError::invalid(scope.path.text(), format_driver(new), "field is immutable"));
         }
     }
 }
 
-fn node_driver(driver: &Value, place: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_node_driver(driver: &Value, place: &Path<'_>, errors: &mut Vec<FieldError>) {
     let id = text(driver, "nodeID");
     if id.is_empty() {
         errors.push(FieldError::required(place.child("nodeID"), ""));
@@ -155,7 +155,7 @@ fn node_driver(driver: &Value, place: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn shown_driver(driver: &Value) -> Value {
+fn format_driver(driver: &Value) -> Value {
     let allocatable = match driver.get("allocatable") {
         None | Some(Value::Null) => Value::Null,
         Some(allocatable) => go_struct(allocatable, &[("Count", "count", Value::Null)]),
@@ -168,22 +168,22 @@ fn shown_driver(driver: &Value) -> Value {
 }
 
 /// Checks a driver's metadata about an attached volume.
-fn attached_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if size(scope.value) > MAP_MAX {
-        errors.push(FieldError::too_long(scope.path.text(), MAP_MAX));
+fn validate_attached_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    if size(scope.value) > MAP_BYTES_MAX {
+        errors.push(FieldError::too_long(scope.path.text(), MAP_BYTES_MAX));
     }
 }
 
 /// Checks the length of an attachment's error. As in Kubernetes, the message quotes the metadata's limit.
-fn attachment_error(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if scope.text("message").len() > ERROR_MAX {
-        errors.push(FieldError::too_long(scope.path.child("message"), MAP_MAX));
+fn validate_attachment_error(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    if scope.text("message").len() > ERROR_BYTES_MAX {
+        errors.push(FieldError::too_long(scope.path.child("message"), MAP_BYTES_MAX));
     }
 }
 
 /// Checks the spec of an attachment on update: it is immutable. Shown as Go's internal struct.
-fn same_attachment(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    if scope.old.is_some_and(|old| !same(scope.value, old)) {
+fn validate_attachment_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
         let source = [
             ("PersistentVolumeName", "persistentVolumeName", Value::Null),
             ("InlineVolumeSpec", "inlineVolumeSpec", Value::Null),
@@ -196,7 +196,7 @@ fn same_attachment(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a node selector: warns about deprecated labels.
-fn topology_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_topology(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let mut say = |path: String, words: String| lines.push(FieldError::invalid(path, Value::Null, words));
     let expressions = scope.path.field("matchExpressions");
     for (index, expression) in list(scope.value, "matchExpressions").iter().enumerate() {
@@ -213,7 +213,7 @@ fn topology_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     }
 }
 
-fn tokens(row: &Row<'_>) -> Value {
+fn tokens_cell(row: &Row<'_>) -> Value {
     match row.object.path(&["spec", "tokenRequests"]).and_then(Value::as_list) {
         None => "<unset>".into(),
         Some(requests) => requests.iter().map(|one| text(one, "audience")).collect::<Vec<_>>().join(",").into(),

@@ -3,9 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, all, found};
+use knarr_schema::admission::{
+    AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
+};
 use knarr_schema::library::Rule;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
 use knarr_schema::table::cells::list;
@@ -14,36 +16,36 @@ use knarr_value::{Quantity, Value};
 use serde::Deserialize;
 
 use crate::pod::update::diff;
-use crate::{plugin, text};
+use crate::{build_plugin, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("allowedTopologies", Rule::Plain(allowed_topologies)),
-        ("claimUpdate", Rule::Plain(claim_update)),
-        ("provisionerName", Rule::Plain(provisioner_name)),
-        ("provisionerParameters", Rule::Plain(provisioner_parameters)),
-        ("claimStatus", Rule::Plain(crate::claim::status)),
-        ("claimWarnings", Rule::Plain(crate::claim::warnings)),
-        ("nodeTermWarnings", Rule::Plain(crate::pod::required_node_term)),
-        ("recycledRoot", Rule::Plain(recycled_root)),
-        ("topologyKeyWarning", Rule::Plain(topology_key_warning)),
-        ("volumeAffinityUpdate", Rule::Plain(affinity_update)),
-        ("volumeCapacity", Rule::Plain(volume_capacity)),
+        ("allowedTopologies", Rule::Plain(validate_allowed_topologies)),
+        ("claimUpdate", Rule::Plain(validate_claim_update)),
+        ("provisionerName", Rule::Plain(validate_provisioner_name)),
+        ("provisionerParameters", Rule::Plain(validate_provisioner_parameters)),
+        ("claimStatus", Rule::Plain(crate::claim::validate_status)),
+        ("claimWarnings", Rule::Plain(crate::claim::collect_warnings)),
+        ("nodeTermWarnings", Rule::Plain(crate::pod::warn_about_required_node_term)),
+        ("recycledRoot", Rule::Plain(validate_recycled_root)),
+        ("topologyKeyWarning", Rule::Plain(warn_about_topology_key)),
+        ("volumeAffinityUpdate", Rule::Plain(validate_affinity_update)),
+        ("volumeCapacity", Rule::Plain(validate_volume_capacity)),
     ],
-    steps: &[("claimSources", claim_sources)],
+    steps: &[("claimSources", sync_data_sources)],
     cells: &[
-        ("claim.capacity", claim_capacity),
-        ("claim.modes", |row| if is_bound(row.object) { modes(row.object, "status") } else { "".into() }),
-        ("storageClass.name", class_name),
-        ("volume.claim", volume_claim),
+        ("claim.capacity", claim_capacity_cell),
+        ("claim.modes", |row| if is_bound(row.object) { format_access_modes(row.object, "status") } else { "".into() }),
+        ("storageClass.name", class_name_cell),
+        ("volume.claim", volume_claim_cell),
         ("volume.class", |row| class_of(row.object).into()),
-        ("volume.modes", |row| modes(row.object, "spec")),
-        ("volume.phase", phase),
+        ("volume.modes", |row| format_access_modes(row.object, "spec")),
+        ("volume.phase", phase_cell),
     ],
     plugins: &[
-        ("DefaultStorageClass", plugin::<DefaultStorageClass>),
-        ("PersistentVolumeClaimResize", plugin::<Resize>),
-        ("StorageObjectInUseProtection", plugin::<Protection>),
+        ("DefaultStorageClass", build_plugin::<DefaultStorageClass>),
+        ("PersistentVolumeClaimResize", build_plugin::<PersistentVolumeClaimResize>),
+        ("StorageObjectInUseProtection", build_plugin::<StorageObjectInUseProtection>),
     ],
     ..Natives::NONE
 };
@@ -76,7 +78,7 @@ fn storage(object: &Value, path: &[&str]) -> Quantity {
 }
 
 /// Checks a provisioner's name, which may contain capital letters.
-fn provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default().to_lowercase();
     if !name.is_empty() {
         let messages = formats::qualified_name(&name);
@@ -85,7 +87,7 @@ fn provisioner_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates the parameters of a StorageClass.
-fn provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.child("parameters");
     let Some(parameters) = scope.get("parameters").as_map() else { return };
     if parameters.len() > PARAMETERS_MAX {
@@ -102,7 +104,7 @@ fn provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a StorageClass's list of terms: labels with values, without duplicates.
-fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // Kubernetes reports an empty term as a duplicate.
     let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::from([Vec::new()]);
     for (index, term) in scope.value.as_list().unwrap_or_default().iter().enumerate() {
@@ -136,13 +138,13 @@ fn allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a volume's capacity: only storage, and more than zero.
-fn volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let capacity = scope.value.as_map().cloned().unwrap_or_default();
     if capacity.get("storage").is_none() || capacity.len() > 1 {
         errors.push(FieldError::not_supported(scope.path.text(), Value::Map(capacity.clone()), &["storage"]));
     }
     for (name, amount) in &capacity {
-        crate::claim::not_negative(amount, &scope.path.key(name), errors);
+        crate::claim::validate_not_negative(amount, &scope.path.key(name), errors);
         let parsed = amount.as_str().and_then(|text| Quantity::parse(text).ok());
         if parsed.is_some_and(|amount| amount.is_negative() || amount.is_zero()) {
             let path = scope.path.key(name).text();
@@ -152,7 +154,7 @@ fn volume_capacity(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Rejects the policy Recycle for the host's root directory, because recycling deletes all files below the path.
-fn recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.value.str_at(&["hostPath", "path"]);
     if path.starts_with('/') && path.split('/').all(|part| matches!(part, "" | ".")) {
         let detail = "may not be 'recycle' for a hostPath mount of '/'";
@@ -160,14 +162,14 @@ fn recycled_root(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn topology_key_warning(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
+fn warn_about_topology_key(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     if let Some(words) = scope.value.as_str().and_then(crate::pod::deprecated_label) {
         lines.push(FieldError::invalid(scope.path.text(), Value::Null, words));
     }
 }
 
 /// Checks that a volume's node affinity is unchanged once set, except that beta labels may become their GA successors.
-fn affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const SUCCESSORS: [(&str, &str); 5] = [
         ("beta.kubernetes.io/arch", "kubernetes.io/arch"),
         ("beta.kubernetes.io/instance-type", "node.kubernetes.io/instance-type"),
@@ -186,14 +188,14 @@ fn affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             }
         }
     }
-    if !same(scope.value, &old) {
+    if !semantic_eq(scope.value, &old) {
         let detail = "field is immutable, except for updating from beta label to GA";
         errors.push(FieldError::invalid("nodeAffinity", scope.value.clone(), detail));
     }
 }
 
 /// Checks an updated claim: its volume can be set once, and after that the claim can only grow.
-fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(old) = scope.old else { return };
     let before = old.get("spec").unwrap_or(&NULL);
     let mut now = scope.get("spec").clone();
@@ -223,7 +225,7 @@ fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         may_change(&["resources", "requests", "storage"]);
         may_change(&["volumeAttributesClassName"]);
     }
-    if !same(&now, before) {
+    if !semantic_eq(&now, before) {
         let why =
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
         let detail = format!("{why}\n{}", diff(before, &now));
@@ -238,14 +240,14 @@ fn claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::forbidden(path, "field can not be less than status.capacity"));
     }
     let mode = scope.value.path(&["spec", "volumeMode"]).unwrap_or(&NULL);
-    if !same(mode, before.get("volumeMode").unwrap_or(&NULL)) {
+    if !semantic_eq(mode, before.get("volumeMode").unwrap_or(&NULL)) {
         errors.push(FieldError::invalid("volumeMode", mode.clone(), "field is immutable"));
     }
 }
 
 /// Keeps `dataSource` and `dataSourceRef` in sync. `dataSource` supports only claims and snapshots in the same
 /// namespace; other values are dropped, as in Kubernetes.
-fn claim_sources(claim: &mut Value, old: Option<&Value>) {
+fn sync_data_sources(claim: &mut Value, old: Option<&Value>) {
     let Some(spec) = claim.get_mut("spec") else { return };
     let filled = |spec: &Value, field: &str| spec.get(field).is_some_and(|source| !source.is_null());
     if !spec.str_at(&["dataSourceRef", "namespace"]).is_empty() {
@@ -270,7 +272,7 @@ fn claim_sources(claim: &mut Value, old: Option<&Value>) {
     }
 }
 
-fn phase(row: &Row<'_>) -> Value {
+fn phase_cell(row: &Row<'_>) -> Value {
     if row.object.path(&["metadata", "deletionTimestamp"]).is_some_and(|time| !time.is_null()) {
         return "Terminating".into();
     }
@@ -278,7 +280,7 @@ fn phase(row: &Row<'_>) -> Value {
 }
 
 /// Abbreviated access modes, in Kubernetes' order.
-fn modes(object: &Value, part: &str) -> Value {
+fn format_access_modes(object: &Value, part: &str) -> Value {
     let has = |mode: &str| list(object, &[part, "accessModes"]).iter().any(|one| one.as_str() == Some(mode));
     let short =
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
@@ -286,14 +288,14 @@ fn modes(object: &Value, part: &str) -> Value {
     shown.join(",").into()
 }
 
-fn volume_claim(row: &Row<'_>) -> Value {
+fn volume_claim_cell(row: &Row<'_>) -> Value {
     match row.object.path(&["spec", "claimRef"]).filter(|claim| !claim.is_null()) {
         Some(claim) => format!("{}/{}", text(claim, "namespace"), text(claim, "name")).into(),
         None => "".into(),
     }
 }
 
-fn claim_capacity(row: &Row<'_>) -> Value {
+fn claim_capacity_cell(row: &Row<'_>) -> Value {
     if !is_bound(row.object) {
         return "".into();
     }
@@ -304,7 +306,7 @@ fn is_default(class: &Value) -> bool {
     DEFAULT_ANNOTATIONS.iter().any(|name| annotation(class, name) == Some("true"))
 }
 
-fn class_name(row: &Row<'_>) -> Value {
+fn class_name_cell(row: &Row<'_>) -> Value {
     let name = row.object.str_at(&["metadata", "name"]);
     if is_default(row.object) { format!("{name} (default)").into() } else { name.into() }
 }
@@ -314,23 +316,23 @@ fn class_name(row: &Row<'_>) -> Value {
 #[serde(deny_unknown_fields)]
 struct DefaultStorageClass {}
 
-fn names_class(claim: &Value) -> bool {
+fn has_class(claim: &Value) -> bool {
     annotation(claim, CLASS_ANNOTATION).is_some()
         || claim.path(&["spec", "storageClassName"]).is_some_and(|class| !class.is_null())
 }
 
 impl Plugin for DefaultStorageClass {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Read>) {
-        if pass == Pass::Mutate && request.operation == Operation::Create && !names_class(claim) {
+        if pass == Pass::Mutate && request.operation == Operation::Create && !has_class(claim) {
             reads.push(Read::new(GROUP, CLASSES, "", ""));
         }
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, claim: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
-        if request.operation == Operation::Create && !names_class(claim) {
+    fn mutate(&self, request: &AdmissionRequest<'_>, claim: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
+        if request.operation == Operation::Create && !has_class(claim) {
             let name = |class: &Value| class.str_at(&["metadata", "name"]).to_owned();
             let made = |class: &Value| class.str_at(&["metadata", "creationTimestamp"]).to_owned();
-            let defaults = all(reads, CLASSES).filter(|class| is_default(class));
+            let defaults = find_objects(reads, CLASSES).filter(|class| is_default(class));
             if let Some(class) = defaults.max_by_key(|class| (made(class), std::cmp::Reverse(name(class)))) {
                 claim.set_path(&["spec", "storageClassName"], name(class));
             }
@@ -342,30 +344,30 @@ impl Plugin for DefaultStorageClass {
 /// A claim can grow only after it is bound, and if its class allows it.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Resize {}
+struct PersistentVolumeClaimResize {}
 
-fn grows(request: &AdmissionRequest<'_>, claim: &Value) -> bool {
+fn is_expansion(request: &AdmissionRequest<'_>, claim: &Value) -> bool {
     let asked = ["spec", "resources", "requests"];
     request.subresource.is_empty()
         && request.operation == Operation::Update
         && request.old.is_some_and(|old| storage(claim, &asked) > storage(old, &asked))
 }
 
-impl Plugin for Resize {
+impl Plugin for PersistentVolumeClaimResize {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Read>) {
-        if pass == Pass::Validate && grows(request, claim) && !class_of(claim).is_empty() {
+        if pass == Pass::Validate && is_expansion(request, claim) && !class_of(claim).is_empty() {
             reads.push(Read::new(GROUP, CLASSES, "", class_of(claim)));
         }
     }
 
-    fn validate(&self, request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'_>) -> Result<(), Denied> {
-        if !grows(request, claim) {
+    fn validate(&self, request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'_>) -> Result<(), Denial> {
+        if !is_expansion(request, claim) {
             return Ok(());
         }
         if request.old.is_some_and(|old| old.str_at(&["status", "phase"]) != "Bound") {
             return Err(request.forbidden(claim, "only bound persistent volume claims can be expanded"));
         }
-        let class = found(reads, CLASSES, class_of(claim));
+        let class = find_object(reads, CLASSES, class_of(claim));
         match class.and_then(|class| class.get("allowVolumeExpansion")).and_then(Value::as_bool) {
             Some(true) => Ok(()),
             _ => Err(request.forbidden(
@@ -379,10 +381,10 @@ impl Plugin for Resize {
 /// Keeps claims and volumes while they are in use, with a finalizer that the protection controllers remove.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Protection {}
+struct StorageObjectInUseProtection {}
 
-impl Plugin for Protection {
-    fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Value, _: Reads<'_>) -> Result<(), Denied> {
+impl Plugin for StorageObjectInUseProtection {
+    fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Value, _: Reads<'_>) -> Result<(), Denial> {
         if request.operation != Operation::Create || !request.subresource.is_empty() {
             return Ok(());
         }

@@ -10,11 +10,11 @@ use serde::Deserialize;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("iscsiName", Rule::With(|given| with(given, iscsi_name))),
-        ("iscsiLength", Rule::With(|given| with(given, iscsi_length))),
-        ("quobyteRegistry", Rule::Plain(quobyte_registry)),
-        ("csiSecretName", Rule::Plain(csi_secret_name)),
-        ("flexOption", Rule::Plain(flex_option)),
+        ("iscsiName", Rule::With(|given| with(given, validate_iscsi_name))),
+        ("iscsiLength", Rule::With(|given| with(given, validate_iscsi_length))),
+        ("quobyteRegistry", Rule::Plain(validate_quobyte_registry)),
+        ("csiSecretName", Rule::Plain(validate_csi_secret_name)),
+        ("flexOption", Rule::Plain(validate_flex_option)),
     ],
     ..Natives::NONE
 };
@@ -33,12 +33,12 @@ static ISCSI_NAME: LazyLock<Regex> = LazyLock::new(|| {
 /// Options of the iSCSI rules. Kubernetes' errors differ between pods and PersistentVolumes.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Of {
+struct SourceOptions {
     /// In a PersistentVolume, not in a pod.
     persistent: bool,
 }
 
-fn iscsi_name(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_iscsi_name(of: &SourceOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(name) = scope.value.as_str() else { return };
     let is_known = ["iqn", "eui", "naa"].iter().any(|form| name.starts_with(form));
     if !is_known || !ISCSI_NAME.is_match(name) {
@@ -48,7 +48,7 @@ fn iscsi_name(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a pod's volume, or to the spec of a PersistentVolume.
-fn iscsi_length(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_iscsi_length(of: &SourceOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let portal = scope.value.str_at(&["iscsi", "targetPortal"]);
     let name = match scope.frame.parent {
         Some(volume) if of.persistent => volume.value.str_at(&["metadata", "name"]),
@@ -65,7 +65,7 @@ fn iscsi_length(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a Quobyte source that has a registry.
-fn quobyte_registry(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_quobyte_registry(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let has_port = |address: &str| {
         address.rsplit_once(':').is_some_and(|(host, _)| match host.strip_prefix('[') {
             Some(rest) => rest.ends_with(']'),
@@ -83,7 +83,7 @@ fn quobyte_registry(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks the key of a FlexVolume's option.
-fn flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let key = scope.value.as_str().unwrap_or("");
     let domain = format!(".{}", key.split('/').next().unwrap_or("").to_lowercase());
     if domain.ends_with(".kubernetes.io") || domain.ends_with(".k8s.io") {
@@ -92,7 +92,7 @@ fn flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a pod's CSI source. Kubernetes' errors omit the reference from the path.
-fn csi_secret_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_csi_secret_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.str_at(&["nodePublishSecretRef", "name"]);
     let messages = formats::dns1123_subdomain(name).into_iter().filter(|_| !name.is_empty());
     errors.extend(messages.map(|why| FieldError::invalid(scope.path.child("name"), name, why)));

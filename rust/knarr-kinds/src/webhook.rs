@@ -13,10 +13,10 @@ use crate::{list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("admissionRule", Rule::Plain(admission_rule)),
-        ("reviewVersions", Rule::Plain(review_versions)),
-        ("webhookClient", Rule::Plain(client)),
-        ("webhookName", Rule::Plain(name)),
+        ("admissionRule", Rule::Plain(validate_admission_rule)),
+        ("reviewVersions", Rule::Plain(validate_review_versions)),
+        ("webhookClient", Rule::Plain(validate_client)),
+        ("webhookName", Rule::Plain(validate_name)),
     ],
     ..Natives::NONE
 };
@@ -25,7 +25,7 @@ const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const REVIEW_VERSIONS: &str = "v1, v1beta1";
 
 /// A domain with at least three parts.
-fn name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (path, name) = (scope.path.text(), scope.value.as_str().unwrap_or(""));
     let invalid = formats::dns1123_subdomain(name);
     if name.is_empty() {
@@ -43,23 +43,23 @@ fn texts<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
 }
 
 /// An element of a webhook's `rules`, or of a policy's `resourceRules`.
-fn admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (rule, path) = (scope.value, scope.path);
-    wildcard(rule, "operations", "operations", path, errors);
+    validate_wildcard(rule, "operations", "operations", path, errors);
     for (index, operation) in texts(rule, "operations").into_iter().enumerate() {
         if !OPERATIONS.contains(&operation) {
             let place = path.field("operations").index(index).text();
             errors.push(FieldError::not_supported(place, operation, &OPERATIONS));
         }
     }
-    wildcard(rule, "apiGroups", "API groups", path, errors);
-    wildcard(rule, "apiVersions", "API versions", path, errors);
+    validate_wildcard(rule, "apiGroups", "API groups", path, errors);
+    validate_wildcard(rule, "apiVersions", "API versions", path, errors);
     for (index, version) in texts(rule, "apiVersions").into_iter().enumerate() {
         if version.is_empty() {
             errors.push(FieldError::required(path.field("apiVersions").index(index).text(), ""));
         }
     }
-    resources(rule, &path.field("resources"), errors);
+    validate_resources(rule, &path.field("resources"), errors);
     let scopes = ["*", "Cluster", "Namespaced"];
     if !scopes.contains(&text(rule, "scope")) {
         errors.push(FieldError::not_supported(path.child("scope"), text(rule, "scope"), &scopes));
@@ -67,7 +67,7 @@ fn admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// A list that must not be empty, and that has no other items beside `*`.
-fn wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = texts(rule, field);
     if given.is_empty() {
         errors.push(FieldError::required(path.child(field), ""));
@@ -79,7 +79,7 @@ fn wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, errors: &m
 }
 
 /// `pods`, `pods/log`, `pods/*`, `*/scale`, `*`, `*/*`: none may include another.
-fn resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = texts(rule, "resources");
     if given.is_empty() {
         errors.push(FieldError::required(path.text(), ""));
@@ -124,7 +124,7 @@ fn resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The versions of AdmissionReview that a webhook understands. knarr must know one of them.
-fn review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (given, path) = (scope.value.as_list().unwrap_or_default(), scope.path);
     if given.is_empty() {
         errors.push(FieldError::required(path.text(), format!("must specify one of {REVIEW_VERSIONS}")));
@@ -158,7 +158,7 @@ pub(crate) fn has_known_version(versions: &Value) -> bool {
 }
 
 /// `clientConfig`: a URL or a Service.
-fn client(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_client(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_client(scope.value, scope.path, errors);
 }
 
@@ -172,20 +172,20 @@ pub(crate) fn check_client(config: &Value, path: &Path<'_>, errors: &mut Vec<Fie
 }
 
 fn check_url(given: &str, path: &str, errors: &mut Vec<FieldError>) {
-    const FORM: &str = "; desired format: https://host[/path]";
-    let url = match url::reference(given) {
+    const FORMAT_HINT: &str = "; desired format: https://host[/path]";
+    let url = match url::parse_reference(given) {
         Ok(url) => url,
         Err(why) => {
-            errors.push(FieldError::required(path, format!("url must be a valid URL: {why}{FORM}")));
+            errors.push(FieldError::required(path, format!("url must be a valid URL: {why}{FORMAT_HINT}")));
             return;
         }
     };
     let mut invalid = |value: &str, detail: String| errors.push(FieldError::invalid(path, value, detail));
     if url.scheme != "https" {
-        invalid(&url.scheme, format!("'https' is the only allowed URL scheme{FORM}"));
+        invalid(&url.scheme, format!("'https' is the only allowed URL scheme{FORMAT_HINT}"));
     }
     if url.host.is_empty() {
-        invalid("", format!("host must be specified{FORM}"));
+        invalid("", format!("host must be specified{FORMAT_HINT}"));
     }
     if let Some(user) = &url.user {
         invalid(user, "user information is not permitted in the URL".to_owned());

@@ -13,24 +13,24 @@ use serde::Deserialize;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("intOrPercent", Rule::Plain(int_or_percent)),
-        ("rollingUpdate", Rule::Plain(rolling_update)),
-        ("templateLabels", Rule::With(|given| with(given, template_labels))),
-        ("templateMeta", Rule::Plain(template_meta)),
-        ("workloadSelector", Rule::With(|given| with(given, selector))),
-        ("strategyType", Rule::With(|given| with(given, strategy_type))),
+        ("intOrPercent", Rule::Plain(validate_int_or_percent)),
+        ("rollingUpdate", Rule::Plain(validate_rolling_update)),
+        ("templateLabels", Rule::With(|given| with(given, validate_template_labels))),
+        ("templateMeta", Rule::Plain(validate_template_meta)),
+        ("workloadSelector", Rule::With(|given| with(given, validate_selector))),
+        ("strategyType", Rule::With(|given| with(given, validate_strategy_type))),
     ],
     cells: &[
-        ("deployment.ready", deployment_ready),
-        ("workload.containers", |row| containers(row, "name")),
-        ("workload.images", |row| containers(row, "image")),
-        ("workload.selector", workload_selector),
+        ("deployment.ready", deployment_ready_cell),
+        ("workload.containers", |row| containers_cell(row, "name")),
+        ("workload.images", |row| containers_cell(row, "image")),
+        ("workload.selector", workload_selector_cell),
     ],
     ..Natives::NONE
 };
 
 /// A number that is not negative, or a percentage.
-fn int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
         Value::Str(text) => {
             for message in formats::percent(text) {
@@ -45,10 +45,10 @@ fn int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Numbers or percentages of pods, of which none exceeds 100 %.
-pub fn bounds(scope: &Scope<'_>, fields: &[&str], errors: &mut Vec<FieldError>) {
+pub fn validate_percent_bounds(scope: &Scope<'_>, fields: &[&str], errors: &mut Vec<FieldError>) {
     for field in fields {
         let path = scope.path.field(field);
-        int_or_percent(&Scope { value: scope.get(field), path: &path, ..*scope }, errors);
+        validate_int_or_percent(&Scope { value: scope.get(field), path: &path, ..*scope }, errors);
     }
     for field in fields {
         let value = scope.get(field);
@@ -67,11 +67,11 @@ pub fn number(value: &Value) -> i64 {
 }
 
 /// RollingUpdate of a Deployment: both values are valid and not both zero, and at most 100 % are unavailable.
-fn rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (unavailable, surge) = (scope.get("maxUnavailable"), scope.get("maxSurge"));
     for (field, value) in [("maxUnavailable", unavailable), ("maxSurge", surge)] {
         let path = scope.path.field(field);
-        int_or_percent(&Scope { value, path: &path, ..*scope }, errors);
+        validate_int_or_percent(&Scope { value, path: &path, ..*scope }, errors);
     }
     let path = || scope.path.child("maxUnavailable");
     if number(unavailable) == 0 && number(surge) == 0 {
@@ -92,12 +92,12 @@ struct TemplateLabels {
 
 /// Checks a spec with `selector` and `template`: the selector must match the template's labels. Other rules refuse an
 /// empty selector and a missing template.
-fn template_labels(given: &TemplateLabels, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_template_labels(given: &TemplateLabels, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let selector = scope.get("selector");
     if given.map {
         let labels = selector.as_map().filter(|labels| !labels.is_empty() && !scope.get("template").is_null());
         if let Some(labels) = labels {
-            selects_template(scope, &LabelSelector::from_labels(labels), errors);
+            validate_selects_template(scope, &LabelSelector::from_labels(labels), errors);
         }
         return;
     }
@@ -105,11 +105,11 @@ fn template_labels(given: &TemplateLabels, scope: &Scope<'_>, errors: &mut Vec<F
     let unset = |field: &str| is_unset(selector.get(field).unwrap_or(&NULL));
     // A missing selector matches nothing; an empty one matches everything.
     if selector.is_null() || !unset("matchLabels") || !unset("matchExpressions") {
-        selects_template(scope, &parsed, errors);
+        validate_selects_template(scope, &parsed, errors);
     }
 }
 
-fn selects_template(scope: &Scope<'_>, selector: &LabelSelector, errors: &mut Vec<FieldError>) {
+fn validate_selects_template(scope: &Scope<'_>, selector: &LabelSelector, errors: &mut Vec<FieldError>) {
     let labels = scope.value.path(&["template", "metadata", "labels"]).unwrap_or(&NULL);
     if !selector.matches(labels) {
         let template = scope.path.field("template");
@@ -119,7 +119,7 @@ fn selects_template(scope: &Scope<'_>, selector: &LabelSelector, errors: &mut Ve
 }
 
 /// Checks a PodTemplateSpec: its labels and annotations; errors omit `metadata`.
-fn template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = Scope { value: scope.get("metadata"), ..*scope };
     Meta::Template.run(&metadata, errors);
 }
@@ -144,7 +144,7 @@ fn default_kind() -> String {
 }
 
 /// Checks a workload's selector, if it is set: valid and not empty.
-fn selector(given: &WorkloadSelector, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_selector(given: &WorkloadSelector, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.value.is_null() {
         return;
     }
@@ -166,7 +166,7 @@ struct StrategyTypes {
 }
 
 /// Checks a strategy with an unknown type; Kubernetes prints the whole strategy, like Go's internal struct.
-fn strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut shown = knarr_value::Map::new();
     shown.insert("Type", scope.text("type"));
     let update = match scope.get("rollingUpdate") {
@@ -185,13 +185,13 @@ fn strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<Fiel
     errors.push(FieldError::not_supported(scope.path.text(), Value::Map(shown), &given.types));
 }
 
-fn deployment_ready(row: &Row<'_>) -> Value {
+fn deployment_ready_cell(row: &Row<'_>) -> Value {
     format!("{}/{}", number_at(row.object, &["status", "readyReplicas"]), number_at(row.object, &["spec", "replicas"]))
         .into()
 }
 
 /// Lists a field of the containers at the column's path, by default those of `spec.template`.
-fn containers(row: &Row<'_>, field: &str) -> Value {
+fn containers_cell(row: &Row<'_>, field: &str) -> Value {
     let usual = || row.object.path(&["spec", "template", "spec", "containers"]);
     let containers = if row.path.is_empty() { usual() } else { at_path(row) };
     let containers = containers.and_then(Value::as_list).unwrap_or_default();
@@ -199,7 +199,7 @@ fn containers(row: &Row<'_>, field: &str) -> Value {
 }
 
 /// Formats the selector at the column's path, by default `spec.selector`.
-fn workload_selector(row: &Row<'_>) -> Value {
+fn workload_selector_cell(row: &Row<'_>) -> Value {
     let usual = || row.object.path(&["spec", "selector"]);
     let selector = if row.path.is_empty() { usual() } else { at_path(row) };
     match selector.map(LabelSelector::from_value) {

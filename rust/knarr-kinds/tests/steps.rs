@@ -7,7 +7,7 @@
 use knarr_base::User;
 use knarr_kinds::library;
 use knarr_schema::admission::Operation;
-use knarr_schema::{AdmissionRequest, CompiledKind, Denied, Pass, Subresource};
+use knarr_schema::{AdmissionRequest, CompiledKind, Denial, Pass, Subresource};
 use knarr_value::types::TypeTable;
 use knarr_value::{Value, json};
 use serde_json::json as j;
@@ -140,7 +140,7 @@ struct Case<'a> {
     old: Option<&'a Value>,
 }
 
-fn admit(case: &Case<'_>, object: &mut Value, found: &[(&str, Value)]) -> Result<(), Denied> {
+fn admit(case: &Case<'_>, object: &mut Value, found: &[(&str, Value)]) -> Result<(), Denial> {
     let kind = &KINDS[case.kind];
     let groups = if case.user.starts_with("system:node:") { vec!["system:nodes".to_string()] } else { Vec::new() };
     let user = User { name: case.user.into(), uid: String::new(), groups, extra: Vec::new() };

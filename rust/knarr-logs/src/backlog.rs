@@ -32,7 +32,7 @@ impl Backlog {
     }
 
     /// Gives each namespace one slice. `turn` returns whether the log has more. An error costs only its log's turn.
-    pub fn round(&mut self, mut turn: impl FnMut(&Path) -> io::Result<bool>) -> io::Result<()> {
+    pub fn run_round(&mut self, mut turn: impl FnMut(&Path) -> io::Result<bool>) -> io::Result<()> {
         let mut result = Ok(());
         for queue in self.by_namespace.values_mut() {
             let began = Instant::now();

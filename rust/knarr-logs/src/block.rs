@@ -81,7 +81,7 @@ impl Batch {
 
 /// The place of a block in its log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct BlockPosition {
     pub first_line: u64,
     /// Of this block and those before it in the segment.
     pub segment_span: Span,
@@ -90,7 +90,7 @@ pub(crate) struct Place {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
-    pub place: Place,
+    pub place: BlockPosition,
     pub span: Span,
     pub lines: u32,
     /// Of the texts before compression.
@@ -118,7 +118,7 @@ impl Header {
     }
 
     fn encode(&self, out: &mut Vec<u8>) {
-        let Place { first_line, segment_span, cursor } = self.place;
+        let BlockPosition { first_line, segment_span, cursor } = self.place;
         let start = out.len();
         out.extend(MAGIC);
         out.extend(first_line.to_le_bytes());
@@ -154,7 +154,7 @@ impl Header {
         }
         let mut size = || take(rest).map(u32::from_le_bytes).filter(|&size| size <= PART_BYTES_MAX);
         let (lines, raw_bytes, text_bytes, time_bytes) = (size()?, size()?, size()?, size()?);
-        let (place, checksum) = (Place { first_line, segment_span, cursor }, u32::from_le_bytes(take(rest)?));
+        let (place, checksum) = (BlockPosition { first_line, segment_span, cursor }, u32::from_le_bytes(take(rest)?));
         Some(Header { place, span, lines, raw_bytes, text_bytes, time_bytes, checksum })
     }
 }
@@ -173,7 +173,7 @@ impl Encoder {
     }
 
     /// The bytes of the block.
-    pub fn encode(&mut self, batch: &Batch, place: Place) -> io::Result<Vec<u8>> {
+    pub fn encode(&mut self, batch: &Batch, place: BlockPosition) -> io::Result<Vec<u8>> {
         let mut times = batch.flags.clone();
         let mut before = 0;
         for &time in &batch.times {
@@ -215,12 +215,12 @@ pub(crate) struct Decoder(Decompressor<'static>);
 
 impl Decoder {
     pub fn decode(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
-        self.texts(header, payload, batch)?;
-        self.times(header, payload, batch)
+        self.decode_texts(header, payload, batch)?;
+        self.decode_times(header, payload, batch)
     }
 
     /// The first half of `decode`, which leaves the batch without times.
-    pub fn texts(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
+    pub fn decode_texts(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
         batch.clear();
         batch.texts.reserve_exact(header.raw_bytes as usize);
         header.has_payload(payload).then_some(())?;
@@ -229,7 +229,7 @@ impl Decoder {
     }
 
     /// The second half.
-    pub fn times(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
+    pub fn decode_times(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
         const BYTES_PER_LINE_MAX: usize = 11;
         let lines = header.lines as usize;
         let bytes = self.0.decompress(&payload[header.text_bytes as usize..], lines * BYTES_PER_LINE_MAX).ok()?;

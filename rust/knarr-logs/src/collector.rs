@@ -15,8 +15,8 @@ use crate::labels::Interner;
 use crate::line::{Source, Span, now};
 use crate::losses::{Losses, Reason};
 use crate::record::Format;
-use crate::segment::{Loaded, Preamble, Segment, SegmentId};
-use crate::tail::{Chance, Cursor, Phase, Tail};
+use crate::segment::{LoadResult, Preamble, Segment, SegmentId};
+use crate::tail::{Cursor, Phase, ReadMode, Tail};
 use crate::writer::Writer;
 
 /// A segment is at most this part of the store, so that retention removes little at a time.
@@ -87,19 +87,19 @@ impl Collector {
         for &id in ids {
             let loaded = Segment::load(directory, id, node);
             let is_bad_sector = loaded.as_ref().is_err_and(|error| error.raw_os_error() == Some(EIO));
-            match if is_bad_sector { Loaded::Damaged } else { loaded? } {
-                Loaded::Intact { mut segment, preamble, cut } => {
+            match if is_bad_sector { LoadResult::Damaged } else { loaded? } {
+                LoadResult::Intact { mut segment, preamble, cut } => {
                     if let Some((_, before, _)) = last.as_ref().filter(|last| last.1.source == segment.source) {
                         segment.source = before.source.clone();
                     }
                     catalog.put(&segment);
                     damaged |= last.replace((preamble, segment, cut)).is_some_and(|(_, _, cut)| cut);
                 }
-                Loaded::Damaged => {
+                LoadResult::Damaged => {
                     fs::remove_file(id.path(directory))?;
                     damaged = true;
                 }
-                Loaded::NewerVersion => {
+                LoadResult::NewerVersion => {
                     let path = id.path(directory);
                     let message = format!("{} is from a newer release of knarr", path.display());
                     return Err(io::Error::new(io::ErrorKind::InvalidData, message));
@@ -157,14 +157,14 @@ impl Collector {
     }
 
     /// Stores the next lines of one log. Returns whether it has more.
-    pub fn step(&mut self, path: &Path, chance: Chance) -> io::Result<bool> {
+    pub fn step(&mut self, path: &Path, chance: ReadMode) -> io::Result<bool> {
         let Some(log) = self.followed.get_mut(path) else { return Ok(false) };
         let before = log.tail.cursor();
         self.batch.clear();
         let outcome = log.tail.read(log.phase, chance, &mut self.buffer, &mut self.batch);
         let written = if self.batch.is_empty() { Ok(()) } else { self.output.write(path, log, &self.batch) };
         let outcome = match (outcome, &written) {
-            (_, Err(_)) if chance == Chance::More => {
+            (_, Err(_)) if chance == ReadMode::Repeatable => {
                 log.tail = Tail::new(path, log.format, before);
                 return written.map(|()| false);
             }

@@ -39,7 +39,7 @@ pub(crate) struct LineMatch {
 
 impl Grep {
     pub fn new(text: &str) -> Result<Grep, String> {
-        if let Some(error) = pattern::error(text) {
+        if let Some(error) = pattern::syntax_error(text) {
             let error = error.trim_start_matches("error parsing regexp: ").replace('\n', "\\n");
             return Err(format!("invalid pattern: {error}"));
         }

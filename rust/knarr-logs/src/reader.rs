@@ -100,7 +100,7 @@ pub(crate) struct Scanner {
     paused: Option<Scan>,
 }
 
-pub(crate) enum Scanned {
+pub(crate) enum ScanResult {
     Hits(Vec<Hit>),
     /// The deadline has passed. The next call must be for the same block.
     Paused,
@@ -108,22 +108,22 @@ pub(crate) enum Scanned {
 }
 
 impl Scanner {
-    pub fn scan(&mut self, blocks: &Blocks, block: &(u64, Header), filter: &Filter, deadline: Instant) -> Scanned {
+    pub fn scan(&mut self, blocks: &Blocks, block: &(u64, Header), filter: &Filter, deadline: Instant) -> ScanResult {
         let (batch, (offset, header)) = (&mut self.batch, block);
         let begin = || {
             blocks.read_payload(*offset, header, &mut self.payload).ok()?;
-            self.decoder.texts(header, &self.payload, batch).map(|()| Scan::default())
+            self.decoder.decode_texts(header, &self.payload, batch).map(|()| Scan::default())
         };
-        let Some(mut scan) = self.paused.take().or_else(begin) else { return Scanned::Damaged };
+        let Some(mut scan) = self.paused.take().or_else(begin) else { return ScanResult::Damaged };
         if !filter.scan(&batch.texts, &mut scan, deadline) {
             self.paused = Some(scan);
-            return Scanned::Paused;
+            return ScanResult::Paused;
         }
-        if !scan.hits.is_empty() && self.decoder.times(header, &self.payload, batch).is_none() {
-            return Scanned::Damaged;
+        if !scan.hits.is_empty() && self.decoder.decode_times(header, &self.payload, batch).is_none() {
+            return ScanResult::Damaged;
         }
         scan.hits.retain(|(index, _)| filter.overlaps(Span::at(batch.times[*index])));
-        Scanned::Hits(scan.hits)
+        ScanResult::Hits(scan.hits)
     }
 }
 
@@ -332,9 +332,9 @@ impl Part {
         // Compaction can have merged the block with lines that were read before, or that came after the round began.
         let lines = self.next_line..header.end_line().min(segment.end_line);
         let mut hits = match scanner.scan(&open.blocks, &block, filter, deadline) {
-            Scanned::Hits(hits) => hits,
-            Scanned::Paused => return,
-            Scanned::Damaged => {
+            ScanResult::Hits(hits) => hits,
+            ScanResult::Paused => return,
+            ScanResult::Damaged => {
                 sink.notice(missing(segment, Reason::Damaged, lines.end - lines.start));
                 Vec::new()
             }

@@ -47,7 +47,7 @@ pub(crate) struct Parser {
 
 impl Parser {
     /// None if the bytes are in neither format.
-    pub fn container<'a>(&mut self, bytes: &'a [u8]) -> Option<Record<'a>> {
+    pub fn parse_container<'a>(&mut self, bytes: &'a [u8]) -> Option<Record<'a>> {
         if bytes.first() == Some(&b'{') {
             return self.docker(bytes);
         }
@@ -68,7 +68,7 @@ impl Parser {
 
     /// A line of knarr or containerd. Without a time of its own, an indented line has that of the one before, as in a
     /// traceback, and any other that of the file's last change.
-    pub fn plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
+    pub fn parse_plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
         let first = word(bytes).0;
         let stamp = first.strip_prefix(b"time=\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(first);
         let time = self.time(stamp).unwrap_or(if first.is_empty() && before > 0 { before } else { modified });

@@ -16,10 +16,10 @@ use crate::block::Header;
 use crate::filter::Filter;
 use crate::line::{Line, NANOS_PER_SECOND, Source, now};
 use crate::losses::Notice;
-use crate::reader::{self, Progress, READ_TIME_MAX, Reader, Scanned, Sink};
+use crate::reader::{self, Progress, READ_TIME_MAX, Reader, ScanResult, Sink};
 use crate::segment::{Blocks, Segment};
 use crate::store::Store;
-use crate::tail::Chance;
+use crate::tail::ReadMode;
 
 /// A search for the last lines holds their times.
 pub const TAIL_LINES_MAX: u64 = 1_000_000;
@@ -99,7 +99,8 @@ impl Search {
         let Stage::CatchUp { logs, turns } = &mut self.stage else { return };
         let Some((path, source)) = logs.last() else { return self.begin() };
         // The collector's thread reports the errors.
-        let has_more = self.reader.filter.selects(source) && self.store.turn(path, Chance::More).unwrap_or(false);
+        let has_more =
+            self.reader.filter.selects(source) && self.store.collect_turn(path, ReadMode::Repeatable).unwrap_or(false);
         *turns += 1;
         if !has_more || *turns == CATCH_UP_TURNS {
             logs.pop();
@@ -148,9 +149,9 @@ impl Search {
         };
         if let Some(block) = headers.pop().filter(|block| filter.overlaps(block.1.span)) {
             let hits = match self.reader.scanner.scan(blocks, &block, filter, deadline) {
-                Scanned::Hits(hits) => hits,
-                Scanned::Paused => return headers.push(block),
-                Scanned::Damaged => Vec::new(),
+                ScanResult::Hits(hits) => hits,
+                ScanResult::Paused => return headers.push(block),
+                ScanResult::Damaged => Vec::new(),
             };
             let in_round =
                 hits.iter().filter(|(index, _)| block.1.place.first_line + (*index as u64) < segment.end_line);

@@ -74,7 +74,7 @@ pub(crate) struct Segment {
     pub bytes: u64,
 }
 
-pub(crate) enum Loaded {
+pub(crate) enum LoadResult {
     /// `preamble.cursor` is that of the last block. `cut`: bytes after it were unreadable, and have been removed.
     Intact {
         segment: Segment,
@@ -102,17 +102,17 @@ impl Segment {
     }
 
     /// Reads the preamble and the last block.
-    pub fn load(directory: &Path, id: SegmentId, node: &str) -> io::Result<Loaded> {
+    pub fn load(directory: &Path, id: SegmentId, node: &str) -> io::Result<LoadResult> {
         let file = OpenOptions::new().read(true).write(true).open(id.path(directory))?;
         let mut bytes = Vec::new();
         match read_preamble(&file, &mut bytes)? {
             Some(VERSION) => {}
-            Some(_) => return Ok(Loaded::NewerVersion),
-            None => return Ok(Loaded::Damaged),
+            Some(_) => return Ok(LoadResult::NewerVersion),
+            None => return Ok(LoadResult::Damaged),
         }
-        let Ok(mut preamble) = serde_json::from_slice::<Box<Preamble>>(&bytes) else { return Ok(Loaded::Damaged) };
+        let Ok(mut preamble) = serde_json::from_slice::<Box<Preamble>>(&bytes) else { return Ok(LoadResult::Damaged) };
         if preamble.first_line > block::LINE_NUMBER_MAX {
-            return Ok(Loaded::Damaged);
+            return Ok(LoadResult::Damaged);
         }
         node.clone_into(&mut Arc::make_mut(&mut preamble.source).node);
         let mut segment = Segment::empty(id, &preamble, (FIXED_BYTES + bytes.len()) as u64);
@@ -127,7 +127,7 @@ impl Segment {
         if cut {
             blocks.file.set_len(segment.bytes)?;
         }
-        Ok(Loaded::Intact { segment, preamble, cut })
+        Ok(LoadResult::Intact { segment, preamble, cut })
     }
 
     pub fn lines(&self) -> u64 {

@@ -20,7 +20,7 @@ use crate::labels::Interner;
 use crate::line::{NANOS_PER_SECOND, Source};
 use crate::losses::Reason;
 use crate::record::Format;
-use crate::tail::{Chance, Phase};
+use crate::tail::{Phase, ReadMode};
 
 /// How often the files are checked, with one stat(2) each. A search checks its own at once.
 const POLL: Duration = Duration::from_millis(500);
@@ -162,7 +162,7 @@ impl Store {
                 polled = Instant::now();
             }
             let round = catch_unwind(AssertUnwindSafe(|| {
-                let result = backlog.round(|path| self.turn(path, Chance::More));
+                let result = backlog.run_round(|path| self.collect_turn(path, ReadMode::Repeatable));
                 if is_due { result.and(self.maintain()) } else { result }
             }));
             let result = round.unwrap_or_else(|_| Err(io::Error::other("the collector panicked")));
@@ -190,7 +190,7 @@ impl Store {
                     })?;
                 }
                 for _ in 0..TURNS_MAX {
-                    if !self.turn(&path, Chance::Last)? {
+                    if !self.collect_turn(&path, ReadMode::Final)? {
                         break;
                     }
                 }
@@ -202,7 +202,7 @@ impl Store {
     }
 
     /// Stores the next lines of one log. Returns whether it has more.
-    pub(crate) fn turn(&self, path: &Path, chance: Chance) -> io::Result<bool> {
+    pub(crate) fn collect_turn(&self, path: &Path, chance: ReadMode) -> io::Result<bool> {
         self.with(|collector| {
             let mut steps = (0..STEPS_PER_TURN).map(|_| {
                 let more = collector.step(path, chance);

@@ -77,10 +77,10 @@ pub(crate) enum Phase {
 
 /// Whether the files can be read again later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Chance {
-    More,
+pub(crate) enum ReadMode {
+    Repeatable,
     /// Some are about to go. So nothing waits, and lines that cannot be stored are lost.
-    Last,
+    Final,
 }
 
 /// The result of one read, beside its lines.
@@ -130,7 +130,7 @@ impl Tail {
     pub fn read(
         &mut self,
         phase: Phase,
-        chance: Chance,
+        chance: ReadMode,
         buffer: &mut Vec<u8>,
         batch: &mut Batch,
     ) -> io::Result<Outcome> {
@@ -146,7 +146,7 @@ impl Tail {
                 let settled =
                     !file.renamed_while_open || !(-CLOCK_STEP_NANOS..SETTLE_NANOS).contains(&(now() - file.modified));
                 if !outcome.more
-                    && (phase == Phase::Removed || (files.len() > 1 && (settled || chance == Chance::Last)))
+                    && (phase == Phase::Removed || (files.len() > 1 && (settled || chance == ReadMode::Final)))
                 {
                     self.leave(file, files.get(1), buffer, batch, &mut outcome)?;
                 }
@@ -278,8 +278,8 @@ impl Tail {
             state.stored_to.take_if(|stored| stored.file == start.file && stored.offset <= start.offset);
         }
         let record = match self.format {
-            Format::Container => self.parser.container(bytes),
-            Format::Plain => Some(self.parser.plain(bytes, self.time, file.modified)),
+            Format::Container => self.parser.parse_container(bytes),
+            Format::Plain => Some(self.parser.parse_plain(bytes, self.time, file.modified)),
         };
         let Some(record) = record else {
             outcome.unreadable_records += 1;

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::block::{Batch, Decoder, Encoder, Place};
+use crate::block::{Batch, BlockPosition, Decoder, Encoder};
 use crate::files::{read_at, replace};
 use crate::line::Source;
 use crate::segment::{Preamble, Segment, SegmentId};
@@ -42,7 +42,8 @@ impl Writer {
     /// After an error, nothing has changed.
     pub fn append(&mut self, directory: &Path, encoder: &mut Encoder, batch: &Batch, cursor: Cursor) -> io::Result<()> {
         let segment = &mut self.segment;
-        let place = Place { first_line: segment.end_line, segment_span: segment.span.union(batch.span()), cursor };
+        let place =
+            BlockPosition { first_line: segment.end_line, segment_span: segment.span.union(batch.span()), cursor };
         let block = encoder.encode(batch, place)?;
         let file = OpenOptions::new().write(true).open(segment.id.path(directory))?;
         file.write_all_at(&block, segment.bytes).inspect_err(|_| drop(file.set_len(segment.bytes)))?;
@@ -116,7 +117,9 @@ fn copy_merged(segment: &Segment, directory: &Path, encoder: &mut Encoder, out: 
         decoder.decode(&header, &bytes, &mut batch).ok_or_else(damaged)?;
         merged.append(&batch);
         if merged.texts.len() >= MERGED_BYTES || merged.len() >= MERGED_LINES || next_line >= segment.end_line {
-            out.write_all(&encoder.encode(&merged, Place { first_line: next_line - merged.len(), ..header.place })?)?;
+            out.write_all(
+                &encoder.encode(&merged, BlockPosition { first_line: next_line - merged.len(), ..header.place })?,
+            )?;
             merged.clear();
         }
     }

@@ -2,23 +2,23 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{Access, Cluster, Kind, Resource, Verdict, names};
+use knarr_admission::{Access, Cluster, Kind, Resource, Verdict, resource_and_kind};
 use knarr_base::User;
 use knarr_value::Value;
 
-use crate::encode::object::typed;
+use crate::encode::object::with_type_meta;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 
-pub(crate) struct Surroundings<'m>(pub &'m Machinery);
+pub(crate) struct AdmissionContext<'m>(pub &'m Machinery);
 
-impl Surroundings<'_> {
+impl AdmissionContext<'_> {
     fn entry(&self, kind: &Kind) -> Option<Arc<KindEntry>> {
-        self.0.registry().iter().find(|entry| names(&entry.compiled).1 == *kind).cloned()
+        self.0.registry().iter().find(|entry| resource_and_kind(&entry.compiled).1 == *kind).cloned()
     }
 }
 
-impl Cluster for Surroundings<'_> {
+impl Cluster for AdmissionContext<'_> {
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
         self.0.authorize(user, access)
     }
@@ -37,7 +37,7 @@ impl Cluster for Surroundings<'_> {
 
     fn resource_of(&self, kind: &Kind) -> Option<(Resource, bool)> {
         let entry = self.entry(kind)?;
-        Some((names(&entry.compiled).0, entry.compiled.namespaced))
+        Some((resource_and_kind(&entry.compiled).0, entry.compiled.namespaced))
     }
 
     fn equivalents(&self, resource: &Resource, subresource: &str) -> Vec<(Resource, Kind)> {
@@ -45,7 +45,7 @@ impl Cluster for Surroundings<'_> {
         let Some(own) = registry.find(&resource.group, &resource.version, &resource.plural) else { return Vec::new() };
         let others = registry.iter().filter(|other| other.prefix == own.prefix && other.serial != own.serial);
         let found = others.map(|other| {
-            let (resource, mut kind) = names(&other.compiled);
+            let (resource, mut kind) = resource_and_kind(&other.compiled);
             // Status is the object itself; other subresources have a kind of their own.
             if let Some(info) = other.compiled.subresource(subresource).filter(|info| !info.kind.is_empty()) {
                 kind = Kind { group: info.group.clone(), version: info.version.clone(), kind: info.kind.clone() };
@@ -61,6 +61,6 @@ impl Cluster for Surroundings<'_> {
             return object.clone();
         }
         let converted = self.entry(to).map(|entry| entry.forms.convert(&entry.compiled, object, api_version));
-        typed(to, converted.as_ref().unwrap_or(object))
+        with_type_meta(to, converted.as_ref().unwrap_or(object))
     }
 }

@@ -3,7 +3,7 @@
 use knarr_admission::Webhook;
 use knarr_value::{Value, json, value};
 
-use crate::hooks::Received;
+use crate::hooks::RequestBody;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 
@@ -13,14 +13,14 @@ impl Machinery {
         self.guard.get().is_some_and(|guard| guard.is_audited())
     }
 
-    pub(crate) fn received(&self, body: Received<'_>) {
+    pub(crate) fn audit_body(&self, body: RequestBody<'_>) {
         if let Some(guard) = self.guard.get() {
             guard.received(body);
         }
     }
 
-    pub(crate) fn received_object(&self, entry: &KindEntry, object: &Value) {
-        self.received(Received::Object { api_version: &entry.api_version, kind: &entry.compiled.kind, object });
+    pub(crate) fn audit_object(&self, entry: &KindEntry, object: &Value) {
+        self.audit_body(RequestBody::Object { api_version: &entry.api_version, kind: &entry.compiled.kind, object });
     }
 
     /// Records the call of a mutating webhook, and its patch. `place` looks like `round_0_index_0`.

@@ -15,14 +15,14 @@ use knarr_value::{Value, stored};
 use crate::encode::object;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-use crate::released_usage::Lapsed;
+use crate::released_usage::ReleasedUsage;
 use crate::status::Status;
 use crate::write::allocate::key_of;
-use crate::write::commit::{Extra, Reads};
-use crate::write::count::stands_at;
+use crate::write::commit::{ExtraOps, Reads};
+use crate::write::count::counter_value;
 
 /// Updates all objects that show counters.
-pub(crate) async fn tell(machinery: &Arc<Machinery>) {
+pub(crate) async fn publish_usage(machinery: &Arc<Machinery>) {
     let standing = machinery.store.standing();
     if !standing.leads {
         return;
@@ -30,10 +30,10 @@ pub(crate) async fn tell(machinery: &Arc<Machinery>) {
     let reads = Reads { term: Some(standing.term), ..Reads::default() };
     let registry = machinery.registry();
     for entry in registry.iter() {
-        let Some(behavior) = entry.compiled.behavior().filter(|behavior| behavior.tells_counters()) else { continue };
+        let Some(behavior) = entry.compiled.behavior().filter(|behavior| behavior.reports_counters()) else { continue };
         for (key, record) in records(machinery, entry, "").unwrap_or_default() {
             // Objects that changed meanwhile, or that the store refused, are tried again in a second.
-            let _ = tell_one(machinery, entry, behavior, (&key, &record), &reads).await;
+            let _ = publish_object_usage(machinery, entry, behavior, (&key, &record), &reads).await;
         }
     }
 }
@@ -53,7 +53,7 @@ pub(crate) fn records(
     visited.map(|_| found).map_err(|error| machinery.store_status(&error))
 }
 
-async fn tell_one(
+async fn publish_object_usage(
     machinery: &Machinery,
     entry: &KindEntry,
     behavior: &dyn Behavior,
@@ -67,24 +67,24 @@ async fn tell_one(
     let mut counters = Vec::with_capacity(names.len());
     for name in names {
         match machinery.get_record(&key_of(&name))? {
-            Some(record) => counters.push(stands_at(&record).saturating_sub(lapsed.of(&name)).max(0)),
+            Some(record) => counters.push(counter_value(&record).saturating_sub(lapsed.of(&name)).max(0)),
             None => missing.push(name),
         }
     }
     if !missing.is_empty() {
-        return begin(machinery, entry, (key, record.mod_revision), object, missing).await;
+        return initialize_counters(machinery, entry, (key, record.mod_revision), object, missing).await;
     }
     let mut new = (*object).clone();
-    behavior.tell(&mut new, &counters);
+    behavior.report_counters(&mut new, &counters);
     let stored = machinery.to_stored(entry, &new).await?;
-    if !stored::same(&record.value, &stored) {
-        machinery.commit(key, record.mod_revision, Some(stored), reads, Extra::default()).await?;
+    if !stored::has_same_content(&record.value, &stored) {
+        machinery.commit(key, record.mod_revision, Some(stored), reads, ExtraOps::default()).await?;
     }
     Ok(())
 }
 
 /// The request for which plugins count a stored object.
-fn creation<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> AdmissionRequest<'a> {
+fn create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> AdmissionRequest<'a> {
     AdmissionRequest {
         operation: Operation::Create,
         group: &entry.compiled.group,
@@ -99,17 +99,26 @@ fn creation<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> Adm
 }
 
 /// Returns how much of an object's counters terminating pods have released.
-fn lapsed(machinery: &Machinery, teller: &KindEntry, key: &Bytes, object: &Arc<Value>) -> Result<Lapsed, Status> {
+fn lapsed(
+    machinery: &Machinery,
+    teller: &KindEntry,
+    key: &Bytes,
+    object: &Arc<Value>,
+) -> Result<ReleasedUsage, Status> {
     let registry = machinery.registry();
-    let Some(pods) = registry.stored("", "pods") else { return Ok(Lapsed::default()) };
+    let Some(pods) = registry.stored("", "pods") else { return Ok(ReleasedUsage::default()) };
     let (namespace, name) = teller.split_key(key);
     let read = Read::new(&teller.compiled.group, &teller.compiled.plural, namespace, name);
-    machinery.lapsed(pods, &creation(pods, namespace, &User::default()), &[(read, Some(Arc::clone(object)))])
+    machinery.released_usage(
+        pods,
+        &create_request(pods, namespace, &User::default()),
+        &[(read, Some(Arc::clone(object)))],
+    )
 }
 
 /// Initializes counters from the existing objects. If a write changes a sum meanwhile, it initializes its counter
 /// itself, and this does nothing. The same applies if the object that shows the counters has changed or disappeared.
-async fn begin(
+async fn initialize_counters(
     machinery: &Machinery,
     teller: &KindEntry,
     (key, revision): (&Bytes, Revision),
@@ -123,7 +132,7 @@ async fn begin(
     let user = User::default();
     let registry = machinery.registry();
     for entry in registry.iter().filter(|entry| entry.compiled.namespaced && entry.compiled.is_stored()) {
-        let request = creation(entry, namespace, &user);
+        let request = create_request(entry, namespace, &user);
         let reads = entry.compiled.admission_reads(Pass::Count, &request, &Value::Null);
         if !reads.iter().any(|read| read.group == *group && read.resource == *plural) {
             continue;

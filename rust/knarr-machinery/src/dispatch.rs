@@ -21,7 +21,7 @@ impl Machinery {
     pub async fn handle(&self, request: Request) -> Response {
         let (accept, pretty) = (request.accept, request.options.pretty);
         let kind = Arc::clone(&request.kind);
-        let answered = self.ask(request).await;
+        let answered = self.try_handle(request).await;
         let mut response =
             answered.unwrap_or_else(|status| answer::status(&status, accept, pretty, status.warnings.clone()));
         if !kind.compiled.deprecation.is_empty() {
@@ -31,7 +31,7 @@ impl Machinery {
     }
 
     /// The same for callers in this process, who inspect a refusal themselves.
-    pub fn ask(&self, request: Request) -> BorrowedFuture<'_, Result<Response, Status>> {
+    pub fn try_handle(&self, request: Request) -> BorrowedFuture<'_, Result<Response, Status>> {
         Box::pin(async move {
             let seen = self.revision();
             let mut answered = self.route(&request).await;
@@ -41,7 +41,7 @@ impl Machinery {
                 && request.verb.mutates()
                 && (400..500).contains(&refused.code)
             {
-                match self.moved_since(seen).await {
+                match self.is_stale_since(seen).await {
                     Ok(false) => {}
                     Ok(true) => answered = self.route(&request).await,
                     Err(unknown) => answered = Err(unknown),
@@ -96,7 +96,7 @@ impl Machinery {
         let machinery = Arc::clone(self);
         Box::pin(async move {
             expiry::sweep(&machinery).await;
-            counters::tell(&machinery).await;
+            counters::publish_usage(&machinery).await;
         })
     }
 }

@@ -11,7 +11,7 @@ use knarr_store::KeySpace;
 use crate::live_bytes::{EVENTS, namespace_of};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-use crate::write::commit::{Extra, Reads};
+use crate::write::commit::{ExtraOps, Reads};
 
 /// Objects per read.
 const PAGE: usize = 512;
@@ -24,7 +24,7 @@ pub(crate) async fn sweep(machinery: &Arc<Machinery>) {
     let mortal =
         || registry.iter().filter(|entry| entry.compiled.lifetime_seconds > 0 && entry.compiled.storage.is_none());
     let lifetimes: BTreeSet<u64> = mortal().map(|entry| entry.compiled.lifetime_seconds).collect();
-    let due = machinery.ages.due(second, revision, &lifetimes);
+    let due = machinery.ages.expired_revisions(second, revision, &lifetimes);
     // Every member records the revisions, so that a new leader knows the ages immediately; only the leader removes
     // objects.
     let standing = machinery.store.standing();
@@ -60,7 +60,7 @@ async fn remove(machinery: &Arc<Machinery>, entry: &KindEntry, due: impl Fn(&[u8
                 let deletion: knarr_base::BoxFuture<()> = Box::pin(async move {
                     // An object that was written meanwhile starts a new lifetime. If the store refuses, the next
                     // attempt is in a minute.
-                    let _ = machinery.commit(&key, record.mod_revision, None, &reads, Extra::default()).await;
+                    let _ = machinery.commit(&key, record.mod_revision, None, &reads, ExtraOps::default()).await;
                 });
                 deletion
             })

@@ -15,7 +15,7 @@ use crate::status::Status;
 
 /// The decoded body of a request.
 #[derive(Clone, Copy, Debug)]
-pub enum Received<'a> {
+pub enum RequestBody<'a> {
     /// An object with its defaults. It may lack apiVersion and kind.
     Object {
         api_version: &'a str,
@@ -44,7 +44,7 @@ pub struct HookCall {
 /// The result of a hook. Steps that prepare or mutate return an object, those that validate return errors; any may
 /// return warnings.
 #[derive(Clone, Debug, Default)]
-pub struct HookAnswer {
+pub struct HookResult {
     /// `None`: unchanged.
     pub object: Option<Value>,
     pub errors: Vec<FieldError>,
@@ -53,7 +53,7 @@ pub struct HookAnswer {
 
 /// Runs hooks. The results are in the order of the batch; if one call fails, the others are not affected.
 pub trait Hooks: Send + Sync {
-    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Vec<Result<HookAnswer, Status>>>;
+    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Vec<Result<HookResult, Status>>>;
 }
 
 /// Sends requests to webhooks.
@@ -80,7 +80,7 @@ pub trait Guard: Send + Sync {
     fn is_audited(&self) -> bool;
 
     /// Adds the decoded body to the audit events.
-    fn received(&self, body: Received<'_>);
+    fn received(&self, body: RequestBody<'_>);
 }
 
 /// No hooks at all: a kind that declares one cannot be served with it.
@@ -88,7 +88,7 @@ pub trait Guard: Send + Sync {
 pub struct NoHooks;
 
 impl Hooks for NoHooks {
-    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Vec<Result<HookAnswer, Status>>> {
+    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Vec<Result<HookResult, Status>>> {
         let answers = batch
             .iter()
             .map(|call| {

@@ -34,7 +34,7 @@ mod verbs;
 mod versions;
 mod write;
 
-pub use hooks::{Guard, HookAnswer, HookCall, Hooks, NoHooks, Received, Webhooks};
+pub use hooks::{Guard, HookCall, HookResult, Hooks, NoHooks, RequestBody, Webhooks};
 pub use machinery::{Machinery, Parts};
 pub use quota::QuotaUsage;
 pub use registry::{KindEntry, Registry};

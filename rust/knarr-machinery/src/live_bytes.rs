@@ -24,7 +24,7 @@ pub(crate) fn namespace_of(key: &[u8]) -> &[u8] {
 }
 
 pub(crate) fn is_deleting(value: &[u8]) -> bool {
-    stored::decode(value).is_ok_and(|object| object.deleting())
+    stored::decode(value).is_ok_and(|object| object.is_deleting())
 }
 
 /// The sums are signed, because a deletion may be counted before the walk has added its record.

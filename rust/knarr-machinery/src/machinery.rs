@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use knarr_admission::{Access, Configured, Target, Verdict};
+use knarr_admission::{Access, AdmissionConfig, Target, Verdict};
 use knarr_base::limits::PROTOBUF_CACHE_BYTES_MAX;
 use knarr_base::{Clock, Revision, Rng, User};
 use knarr_schema::CompiledKind;
@@ -18,15 +18,15 @@ use parking_lot::Mutex;
 
 use crate::cache::ages::Ages;
 use crate::cache::configured::Configurations;
-use crate::cache::encoded::Encoded;
-use crate::cache::lists::Lists;
-use crate::cache::reads::Parsed;
+use crate::cache::encoded::EncodingCache;
+use crate::cache::lists::ListCache;
+use crate::cache::reads::ObjectCache;
 use crate::cache::renewals::Renewals;
 use crate::conversion::Conversions;
 use crate::encode::object;
 use crate::hooks::{Guard, Hooks, Webhooks};
 use crate::quota::Quota;
-use crate::registry::{KindEntry, LOOKED_UP, Registry};
+use crate::registry::{INDEXED_FIELD, KindEntry, Registry};
 use crate::status::Status;
 use crate::terminating::TerminatingPods;
 
@@ -57,9 +57,9 @@ pub struct Machinery {
     pub(crate) quota: Quota,
     pub(crate) terminating: Arc<TerminatingPods>,
     /// Objects as protobuf.
-    pub(crate) messages: Encoded,
-    pub(crate) parsed: Parsed,
-    pub(crate) lists: Lists,
+    pub(crate) messages: EncodingCache,
+    pub(crate) parsed: ObjectCache,
+    pub(crate) lists: ListCache,
     pub(crate) renewals: Renewals,
     /// Serializes writers of the registry; readers never wait.
     changing: Mutex<()>,
@@ -87,9 +87,9 @@ impl Machinery {
             rng,
             registry: ArcSwap::from_pointee(Registry::default()),
             ages: Ages::default(),
-            messages: Encoded::new(PROTOBUF_CACHE_BYTES_MAX),
-            parsed: Parsed::default(),
-            lists: Lists::default(),
+            messages: EncodingCache::new(PROTOBUF_CACHE_BYTES_MAX),
+            parsed: ObjectCache::default(),
+            lists: ListCache::default(),
             renewals: Renewals::default(),
             changing: Mutex::new(()),
             served: AtomicU64::new(0),
@@ -114,7 +114,7 @@ impl Machinery {
             registry = registry.with(Arc::clone(&entry));
             added.push(entry);
         }
-        self.serve(registry, &added);
+        self.install_registry(registry, &added);
         added
     }
 
@@ -124,23 +124,23 @@ impl Machinery {
         let _changing = self.changing.lock();
         let registry = self.registry();
         let Some(old) = registry.find(group, version, plural) else { return false };
-        self.serve(Registry::clone(&self.without(&registry, old)), std::slice::from_ref(old));
+        self.install_registry(Registry::clone(&self.without(&registry, old)), std::slice::from_ref(old));
         true
     }
 
     /// Installs the new table, after versions of these kinds were added or removed.
-    fn serve(&self, registry: Registry, changed: &[Arc<KindEntry>]) {
+    fn install_registry(&self, registry: Registry, changed: &[Arc<KindEntry>]) {
         for changed in changed {
             let versions = registry.iter().filter(|entry| entry.prefix == changed.prefix);
             changed.forms.set(versions.map(|entry| Arc::clone(&entry.compiled)).collect());
         }
         self.registry.store(Arc::new(registry));
-        self.configurations.forget(); // their kinds may be among the changed ones
+        self.configurations.invalidate(); // their kinds may be among the changed ones
     }
 
     /// The table without a kind. Its other versions share the hub's data, which is rebuilt.
     fn without(&self, registry: &Registry, old: &Arc<KindEntry>) -> Arc<Registry> {
-        self.hub.forget(old.resource);
+        self.hub.unregister(old.resource);
         let mut left = registry.without(old);
         let others: Vec<_> = left.iter().filter(|other| other.prefix == old.prefix).cloned().collect();
         for other in others {
@@ -161,8 +161,8 @@ impl Machinery {
             .collect();
         let indexed: Vec<&str> = indexed.iter().map(Str::as_str).collect();
         let resource = self.hub.register(prefix.clone(), &indexed);
-        if indexed.contains(&LOOKED_UP) {
-            self.hub.index(resource, LOOKED_UP);
+        if indexed.contains(&INDEXED_FIELD) {
+            self.hub.index(resource, INDEXED_FIELD);
         }
         let forms = registry.iter().find(|other| other.prefix == prefix).map(|other| Arc::clone(&other.forms));
         Arc::new(KindEntry::new(compiled, resource, prefix, registry.generation(), forms.unwrap_or_default()))
@@ -191,14 +191,14 @@ impl Machinery {
     }
 
     /// The webhooks and policies that apply now.
-    pub(crate) fn configured(&self) -> Arc<Configured> {
+    pub(crate) fn admission_config(&self) -> Arc<AdmissionConfig> {
         let all = |plural: &str| self.read_all("admissionregistration.k8s.io", plural, "").unwrap_or_default();
-        self.configurations.get(|known| known.renewed(all))
+        self.configurations.get(|known| known.rebuild(all))
     }
 
     /// Whether a write to this resource may compile or evaluate the expressions of policies and webhooks.
     pub fn may_evaluate_expressions(&self, group: &str, plural: &str) -> bool {
-        self.configurations.peek(|configured| configured.evaluates(group, plural)).unwrap_or(true)
+        self.configurations.peek(|configured| configured.may_evaluate_cel(group, plural)).unwrap_or(true)
     }
 
     /// Notes for the audit log about the current request.
@@ -234,7 +234,7 @@ impl Machinery {
     /// After this returns, the member has applied all of that, so decide again. A single member never misses anything.
     ///
     /// Errors: 503 if there is no leader.
-    pub async fn moved_since(&self, seen: Revision) -> Result<bool, Status> {
+    pub async fn is_stale_since(&self, seen: Revision) -> Result<bool, Status> {
         if self.store.standing().alone {
             return Ok(false);
         }
@@ -269,7 +269,7 @@ impl Machinery {
     pub fn read_bound(&self, group: &str, plural: &str, node: &str) -> Vec<Value> {
         let registry = self.registry.load();
         let Some(entry) = registry.stored(group, plural) else { return Vec::new() };
-        let keys = self.hub.keys(entry.resource, LOOKED_UP, node);
+        let keys = self.hub.keys(entry.resource, INDEXED_FIELD, node);
         let records = keys.iter().filter_map(|key| self.store.get(KeySpace::Cluster, key, None).ok()?);
         records.filter_map(|record| object::value(entry, &record).ok()).collect()
     }
@@ -283,7 +283,7 @@ impl Machinery {
     /// one; 0 allows any state. Returns the revision that it has reached.
     ///
     /// Errors: 504 for a revision that does not exist yet, like kube-apiserver's cache; 503 if nobody leads.
-    pub(crate) async fn reach(&self, at_least: Option<u64>) -> Result<Revision, Status> {
+    pub(crate) async fn wait_for_revision(&self, at_least: Option<u64>) -> Result<Revision, Status> {
         let here = self.revision();
         let wanted = at_least.unwrap_or(0);
         if at_least.is_some() && wanted <= here.0 {

@@ -43,16 +43,16 @@ pub(crate) struct Quota {
 }
 
 /// The bytes that a write in progress may add. They count until this is dropped.
-pub(crate) struct Pending<'a>(&'a AtomicUsize, usize);
+pub(crate) struct PendingBytes<'a>(&'a AtomicUsize, usize);
 
-impl<'a> Pending<'a> {
+impl<'a> PendingBytes<'a> {
     /// Also returns the bytes of the other writes.
     pub fn add(to: &'a AtomicUsize, bytes: usize) -> (Self, usize) {
         (Self(to, bytes), to.fetch_add(bytes, Ordering::Relaxed))
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for PendingBytes<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Ordering::Relaxed);
     }

@@ -11,10 +11,10 @@ use knarr_value::{Str, Value};
 use knarr_watch::ResourceId;
 
 use crate::status::Resource;
-use crate::versions::Forms;
+use crate::versions::ServedVersions;
 
 /// The field with an index for lists, for kinds that can be selected by it.
-pub(crate) const LOOKED_UP: &str = "spec.nodeName";
+pub(crate) const INDEXED_FIELD: &str = "spec.nodeName";
 
 /// A compiled kind, with everything needed to serve it.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub struct KindEntry {
     /// `{"kind":"Pod","apiVersion":"v1",`
     pub(crate) head: String,
     /// All versions whose objects are stored under the prefix.
-    pub(crate) forms: Arc<Forms>,
+    pub(crate) forms: Arc<ServedVersions>,
 }
 
 impl KindEntry {
@@ -40,7 +40,7 @@ impl KindEntry {
         resource: ResourceId,
         prefix: Bytes,
         serial: u64,
-        forms: Arc<Forms>,
+        forms: Arc<ServedVersions>,
     ) -> Self {
         let api_version = compiled.api_version();
         let head = format!("{{\"kind\":\"{}\",\"apiVersion\":\"{}\",", compiled.kind, api_version);
@@ -67,7 +67,7 @@ impl KindEntry {
     }
 
     /// The custom kind, if a webhook converts between its versions.
-    pub(crate) fn converted(&self) -> Option<&Custom> {
+    pub(crate) fn webhook_converted(&self) -> Option<&Custom> {
         self.compiled.custom.as_ref().filter(|custom| custom.webhook().is_some())
     }
 

@@ -15,13 +15,13 @@ use crate::registry::KindEntry;
 use crate::status::Status;
 
 #[derive(Default)]
-pub(crate) struct Lapsed {
+pub(crate) struct ReleasedUsage {
     amounts: BTreeMap<String, i64>,
     /// The keys and revisions of these pods.
     pub pods: Vec<(Bytes, Revision)>,
 }
 
-impl Lapsed {
+impl ReleasedUsage {
     pub fn of(&self, counter: &str) -> i64 {
         self.amounts.get(counter).copied().unwrap_or(0)
     }
@@ -29,19 +29,19 @@ impl Lapsed {
 
 impl Machinery {
     /// Returns the released usage in the request's namespace. It is empty for all kinds but pods.
-    pub(crate) fn lapsed(
+    pub(crate) fn released_usage(
         &self,
         entry: &KindEntry,
         request: &AdmissionRequest<'_>,
         found: Found<'_>,
-    ) -> Result<Lapsed, Status> {
+    ) -> Result<ReleasedUsage, Status> {
         let now = self.clock.wall();
-        let mut lapsed = Lapsed::default();
+        let mut lapsed = ReleasedUsage::default();
         for key in self.terminating.between(entry.range(request.namespace)) {
             let Some(record) = self.get_record(&key)? else { continue };
             let pod = self.parsed.get(entry, &key, &record)?;
             let plugins = entry.compiled.plugins();
-            let counts: Vec<_> = plugins.flat_map(|plugin| plugin.lapsed(request, &pod, found, now)).collect();
+            let counts: Vec<_> = plugins.flat_map(|plugin| plugin.expired_counts(request, &pod, found, now)).collect();
             if !counts.is_empty() {
                 lapsed.pods.push((key, record.mod_revision));
             }

@@ -188,7 +188,7 @@ impl Options {
     }
 
     /// How old the state for a read may be, given a numeric `resourceVersion`: None for the newest state, 0 for any.
-    pub(crate) fn at_least(&self, revision: u64) -> Option<u64> {
+    pub(crate) fn min_revision(&self, revision: u64) -> Option<u64> {
         (!self.resource_version.is_empty()).then_some(revision)
     }
 

@@ -28,7 +28,7 @@ use knarr_value::{Value, stored};
 
 use crate::live_bytes::{EVENTS, EVENTS_END, LiveBytes, is_deleting, namespace_of};
 use crate::machinery::Machinery;
-use crate::quota::{Pending, QuotaUsage, step};
+use crate::quota::{PendingBytes, QuotaUsage, step};
 use crate::status::Status;
 
 /// The most that one write takes from the reserve: enough for a status with its managedFields.
@@ -36,16 +36,17 @@ const RESERVED_WRITE_BYTES_MAX: usize = 32 << 10;
 /// The smallest watch ring: the largest change weighs 4.5 MiB.
 const RING_BYTES_MIN: usize = 8 << 20;
 /// What a host needs to join, to be removed and to rotate keys.
-const OF_MASTERS: [&[u8]; 2] = [b"core/secrets/kube-system/knarr-", b"core/secrets/kube-system/bootstrap-token-"];
+const HOST_CREDENTIAL_PREFIXES: [&[u8]; 2] =
+    [b"core/secrets/kube-system/knarr-", b"core/secrets/kube-system/bootstrap-token-"];
 /// What nodes and controllers create in order to run.
-const OF_COMPONENTS: [&[u8]; 4] = [
+const COMPONENT_PREFIXES: [&[u8]; 4] = [
     b"core/nodes/",
     b"storage.k8s.io/csinodes/",
     b"coordination.k8s.io/leases/kube-node-lease/",
     b"coordination.k8s.io/leases/kube-system/",
 ];
 /// A controller creates its ServiceAccount before its first write, which may be a deletion.
-const OF_CONTROLLERS: &[u8] = b"core/serviceaccounts/kube-system/";
+const CONTROLLER_ACCOUNT_PREFIX: &[u8] = b"core/serviceaccounts/kube-system/";
 const LEASES: &[u8] = b"coordination.k8s.io/leases/";
 /// How many times the free space one namespace may take. Updates and Events may go twice as far, a cleanup four times.
 const SHARE_FACTOR: usize = 8;
@@ -122,17 +123,19 @@ impl Put<'_> {
 
     fn priority(&self) -> Priority {
         let is_under = |prefixes: &[&[u8]]| prefixes.iter().any(|prefix| self.key.starts_with(prefix));
-        if self.writer == Writer::Server || is_under(&OF_MASTERS) {
+        if self.writer == Writer::Server || is_under(&HOST_CREDENTIAL_PREFIXES) {
             return Priority::Masters;
         }
         if self.growth() > RESERVED_WRITE_BYTES_MAX {
             return Priority::Ordinary;
         }
         match self.old {
-            None if is_under(&[OF_CONTROLLERS]) => Priority::Cleanup,
-            None if is_under(&OF_COMPONENTS) => Priority::Components,
+            None if is_under(&[CONTROLLER_ACCOUNT_PREFIX]) => Priority::Cleanup,
+            None if is_under(&COMPONENT_PREFIXES) => Priority::Components,
             None => Priority::Ordinary,
-            Some(_) if is_under(&OF_COMPONENTS) || is_under(&[LEASES]) || is_deleting(self.value) => Priority::Cleanup,
+            Some(_) if is_under(&COMPONENT_PREFIXES) || is_under(&[LEASES]) || is_deleting(self.value) => {
+                Priority::Cleanup
+            }
             Some(old) if scales_down(&old.value, self.value) => Priority::Cleanup,
             Some(_) => Priority::Update,
         }
@@ -169,12 +172,12 @@ impl Machinery {
     }
 
     /// Admits a put. Errors: 503 if there is no room for it, 429 while history waits for its compaction.
-    pub(crate) async fn reserve(&self, put: &Put<'_>) -> Result<Pending<'_>, Status> {
+    pub(crate) async fn reserve(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
         self.charge_write_rate(put)?;
         let seen = self.revision();
         match self.try_reserve(put) {
             // Another member may have acknowledged a deletion that this one had not applied yet.
-            Err(_) if self.moved_since(seen).await? => self.try_reserve(put),
+            Err(_) if self.is_stale_since(seen).await? => self.try_reserve(put),
             reserved => reserved,
         }
     }
@@ -219,7 +222,7 @@ impl Machinery {
         });
     }
 
-    fn try_reserve(&self, put: &Put<'_>) -> Result<Pending<'_>, Status> {
+    fn try_reserve(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
         let sizes = self.store.usage(KeySpace::Cluster);
         let usage = self.quota_usage_of(sizes.live_bytes);
         let (floor, step) = (self.quota.floor(&usage), step(usage.quota));
@@ -233,7 +236,7 @@ impl Machinery {
             return Err(Status::too_many_requests("the store is compacting its history; try again", 1));
         }
         let (growth, is_event) = (put.growth(), put.key.starts_with(EVENTS));
-        let (pending, others) = Pending::add(&self.quota.pending[usize::from(is_event)], growth);
+        let (pending, others) = PendingBytes::add(&self.quota.pending[usize::from(is_event)], growth);
         let (used, max) = if is_event { (usage.events, usage.events_max) } else { (usage.used, usage.quota) };
         // Below this, no namespace can be beyond its share, even if deletion marks add a third to its objects.
         if growth > 0 && used < max && used + others + growth > max / 3 * 2 {

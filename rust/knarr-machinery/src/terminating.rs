@@ -18,7 +18,7 @@ const PODS_END: &[u8] = b"core/pods0";
 pub(crate) struct TerminatingPods(Mutex<BTreeSet<Bytes>>);
 
 fn is_terminating(record: &Record) -> bool {
-    object::read(&record.value).is_ok_and(|stored| stored.deleting())
+    object::read(&record.value).is_ok_and(|stored| stored.is_deleting())
 }
 
 impl TerminatingPods {

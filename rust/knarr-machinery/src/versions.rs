@@ -14,9 +14,9 @@ use knarr_value::{Map, Str, Value};
 /// The served versions whose objects are stored under one prefix. Their entries share this, and it changes when kinds
 /// are added or removed.
 #[derive(Debug, Default)]
-pub(crate) struct Forms(ArcSwap<Vec<Arc<CompiledKind>>>);
+pub(crate) struct ServedVersions(ArcSwap<Vec<Arc<CompiledKind>>>);
 
-impl Forms {
+impl ServedVersions {
     pub fn set(&self, kinds: Vec<Arc<CompiledKind>>) {
         self.0.store(Arc::new(kinds));
     }
@@ -35,11 +35,11 @@ impl Forms {
         if version.is_empty() || version == now {
             return from_stored(kind, fields);
         }
-        from_stored(kind, self.renewed(version, fields))
+        from_stored(kind, self.to_storage_version(version, fields))
     }
 
     /// Converts the fields of a record to the version that is currently the stored one.
-    pub fn renewed(&self, version: &str, fields: Map) -> Map {
+    pub fn to_storage_version(&self, version: &str, fields: Map) -> Map {
         let kinds = self.0.load();
         let stored = kinds.iter().find(|kind| kind.storage.is_none());
         let then =
@@ -57,7 +57,7 @@ impl Forms {
             let version = from.rsplit('/').next().unwrap_or(from);
             return Value::Map(custom.read(version, fields.clone()));
         }
-        Served(&self.0.load()).convert(object, from, &kind.api_version())
+        VersionList(&self.0.load()).convert(object, from, &kind.api_version())
     }
 
     /// Calls `with` with the schema of a kind and its other versions.
@@ -67,7 +67,7 @@ impl Forms {
         if kinds.len() < 2 {
             return with(schema);
         }
-        with(schema.with_versions(&Served(&kinds)))
+        with(schema.with_versions(&VersionList(&kinds)))
     }
 }
 
@@ -78,16 +78,16 @@ pub(crate) fn schema_of(kind: &CompiledKind) -> Schema<'_> {
     }
 }
 
-pub(crate) struct Served<'k>(pub &'k [Arc<CompiledKind>]);
+pub(crate) struct VersionList<'k>(pub &'k [Arc<CompiledKind>]);
 
-impl<'k> Served<'k> {
+impl<'k> VersionList<'k> {
     pub fn find(&self, api_version: &str) -> Option<&'k CompiledKind> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         self.0.iter().find(|kind| kind.group == group && kind.version == version).map(|kind| &**kind)
     }
 }
 
-impl Versions for Served<'_> {
+impl Versions for VersionList<'_> {
     fn schema(&self, api_version: &str) -> Option<Schema<'_>> {
         self.find(api_version).map(schema_of)
     }
@@ -116,7 +116,7 @@ fn from_stored(kind: &CompiledKind, stored: Map) -> Map {
         (conversion.from_stored)(&mut value);
     }
     match value {
-        Value::Map(fields) => shaped(kind, fields),
+        Value::Map(fields) => normalize_fields(kind, fields),
         _ => Map::new(),
     }
 }
@@ -134,7 +134,7 @@ pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKin
         (conversion.to_stored)(&mut value);
     }
     let Value::Map(fields) = value else { return value };
-    let mut value = Value::Map(shaped(stored, fields));
+    let mut value = Value::Map(normalize_fields(stored, fields));
     if kind.conversion.is_some() {
         stored.default(&mut value);
     }
@@ -143,7 +143,7 @@ pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKin
 
 /// Orders the fields like the kind's type, adds the zero values that it always encodes, and removes those that it
 /// omits.
-fn shaped(kind: &CompiledKind, mut fields: Map) -> Map {
+fn normalize_fields(kind: &CompiledKind, mut fields: Map) -> Map {
     let types = &kind.types;
     let mut out = Map::with_capacity(fields.len() + 2);
     for field in &types.get(kind.type_id).fields {

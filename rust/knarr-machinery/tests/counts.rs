@@ -2,7 +2,7 @@
 //! Method: a plugin limits the total size of all ConfigMaps to the size of the Secret `bound`. There are two masters,
 //! and one has not yet seen the writes of the other.
 
-use knarr_schema::admission::{AdmissionRequest, Count, Pass, Plugin, Read, Reads, found};
+use knarr_schema::admission::{AdmissionRequest, Count, Pass, Plugin, Read, Reads, find_object};
 use knarr_schema::{Library, Natives};
 use knarr_value::{Value, value};
 
@@ -22,7 +22,7 @@ impl Plugin for Sizes {
     }
 
     fn counts(&self, _: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
-        let Some(bound) = found(reads, "secrets", "bound") else { return Vec::new() };
+        let Some(bound) = find_object(reads, "secrets", "bound") else { return Vec::new() };
         vec![Count { counter: "sizes".to_owned(), amount: size(object), max: size(bound) }]
     }
 }

@@ -124,12 +124,12 @@ fn watches_end_where_nobody_has_led_for_some_seconds() {
         common::run(second.machinery.tick());
     };
     pass(1);
-    member.stand(|standing| standing.serves = false);
+    member.update_status(|standing| standing.serves = false);
     pass(1);
     assert!(!ended(&mut watcher), "an election is no reason");
-    member.stand(|standing| standing.serves = true);
+    member.update_status(|standing| standing.serves = true);
     pass(2);
-    member.stand(|standing| standing.serves = false);
+    member.update_status(|standing| standing.serves = false);
     pass(2);
     assert!(!ended(&mut watcher));
     pass(1);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use knarr_base::BoxFuture;
-use knarr_machinery::{HookAnswer, HookCall, Hooks, Machinery, Request, Status};
+use knarr_machinery::{HookCall, HookResult, Hooks, Machinery, Request, Status};
 use knarr_value::{Value, value};
 
 use crate::common;
@@ -17,12 +17,12 @@ use crate::common::World;
 struct Between(OnceLock<(Arc<Machinery>, Request)>, AtomicU32);
 
 impl Hooks for Between {
-    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Vec<Result<HookAnswer, Status>>> {
+    fn call(&self, batch: Vec<HookCall>) -> BoxFuture<Vec<Result<HookResult, Status>>> {
         let asked = self.1.fetch_add(1, Ordering::Relaxed);
         if let (Some((machinery, request)), 0) = (self.0.get(), asked) {
             assert_eq!(common::run(machinery.handle(request.clone())).code(), 201);
         }
-        Box::pin(std::future::ready(batch.iter().map(|_| Ok(HookAnswer::default())).collect()))
+        Box::pin(std::future::ready(batch.iter().map(|_| Ok(HookResult::default())).collect()))
     }
 }
 

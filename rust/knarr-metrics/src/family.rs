@@ -37,7 +37,7 @@ impl<T, const N: usize> Family<T, N> {
     }
 
     /// Calls `write` with the escaped labels of each series.
-    pub fn each(&self, mut write: impl FnMut(&str, &T)) {
+    pub fn for_each(&self, mut write: impl FnMut(&str, &T)) {
         for (values, series) in self.series.read().iter() {
             let pairs = self.names.iter().zip(values).map(|(name, value)| format!("{name}=\"{}\"", escape(value)));
             write(&pairs.collect::<Vec<_>>().join(","), series);
@@ -63,7 +63,7 @@ mod tests {
             family.with([&value], |count| _ = count.fetch_add(1, Relaxed));
         }
         let mut all = Vec::new();
-        family.each(|labels, count| all.push(format!("{labels} {}", count.load(Relaxed))));
+        family.for_each(|labels, count| all.push(format!("{labels} {}", count.load(Relaxed))));
         assert_eq!(all[0], r#"a="\"\\\n" 1"#);
         assert_eq!(all[SERIES_MAX..], [format!("a=\"\" {SERIES_MAX}")]);
     }

@@ -4,11 +4,11 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::sample;
+use crate::write_sample;
 
 /// Upper bounds that begin with `first` and double.
 #[must_use]
-pub const fn doubling<const N: usize>(first: f64) -> [f64; N] {
+pub const fn exponential_bounds<const N: usize>(first: f64) -> [f64; N] {
     let mut bounds = [first; N];
     let mut at = 1;
     while at < N {
@@ -63,8 +63,8 @@ impl Histogram {
                 None => writeln!(out, "{name}_bucket{{{labels}{comma}le=\"+Inf\"}} {count}"),
             };
         }
-        sample(out, &format!("{name}_sum"), labels, self.sum());
-        sample(out, &format!("{name}_count"), labels, count);
+        write_sample(out, &format!("{name}_sum"), labels, self.sum());
+        write_sample(out, &format!("{name}_count"), labels, count);
     }
 
     fn sum(&self) -> f64 {
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_bucket_includes_its_bound_and_all_lower_buckets() {
-        const BOUNDS: [f64; 2] = doubling(0.5);
+        const BOUNDS: [f64; 2] = exponential_bounds(0.5);
         let (histogram, mut text) = (Histogram::new(&BOUNDS), String::new());
         [-1.0, 0.5, 0.75, 8.0].into_iter().for_each(|value| histogram.observe(value));
         histogram.write(&mut text, "t", "");

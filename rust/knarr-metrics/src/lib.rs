@@ -11,16 +11,16 @@ mod process;
 use std::fmt::{Display, Write as _};
 
 pub use family::Family;
-pub use histogram::{Histogram, doubling};
+pub use histogram::{Histogram, exponential_bounds};
 pub use process::process;
 
 /// The HELP and TYPE lines of a metric.
-pub fn head(out: &mut String, name: &str, kind: &str, help: &str) {
+pub fn write_header(out: &mut String, name: &str, kind: &str, help: &str) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}"); // writing to a String cannot fail
 }
 
 /// Appends one sample. `labels` holds escaped `name="value"` pairs, separated by commas, and may be empty.
-pub fn sample(out: &mut String, name: &str, labels: &str, value: impl Display) {
+pub fn write_sample(out: &mut String, name: &str, labels: &str, value: impl Display) {
     let _ =
         if labels.is_empty() { writeln!(out, "{name} {value}") } else { writeln!(out, "{name}{{{labels}}} {value}") };
 }

@@ -2,7 +2,7 @@
 
 use std::fs::read_to_string;
 
-use crate::{head, sample};
+use crate::{write_header, write_sample};
 
 /// The unit of times in /proc, which is fixed on x86-64 and arm64.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -24,8 +24,8 @@ pub fn process(out: &mut String) {
         ("process_start_time_seconds", "gauge", "Start of the process, in seconds since 1970.", start),
     ] {
         if let Some(value) = value {
-            head(out, name, kind, help);
-            sample(out, name, "", value);
+            write_header(out, name, kind, help);
+            write_sample(out, name, "", value);
         }
     }
 }

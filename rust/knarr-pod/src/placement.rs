@@ -23,7 +23,7 @@ pub struct Toleration {
 }
 
 impl Toleration {
-    pub fn of(value: &Value) -> Self {
+    pub fn from_value(value: &Value) -> Self {
         let text = |field: &str| Str::from(value.str_at(&[field]));
         Self { key: text("key"), operator: text("operator"), value: text("value"), effect: text("effect") }
     }
@@ -53,7 +53,7 @@ pub struct Requirement {
 }
 
 impl Requirement {
-    fn of(value: &Value) -> Self {
+    fn from_value(value: &Value) -> Self {
         Self {
             key: Str::from(value.str_at(&["key"])),
             operator: Str::from(value.str_at(&["operator"])),
@@ -62,7 +62,7 @@ impl Requirement {
     }
 
     /// Whether a label's value fulfils it. Source: labels.Requirement.Matches.
-    fn holds(&self, value: Option<&str>) -> bool {
+    fn matches(&self, value: Option<&str>) -> bool {
         let among = |value: &str| self.values.iter().any(|each| each == value);
         let number = |text: &str| text.parse::<i64>().ok();
         let wanted = || self.values.first().filter(|_| self.values.len() == 1).and_then(|v| number(v));
@@ -86,13 +86,13 @@ pub struct Term {
 }
 
 impl Term {
-    pub fn of(value: &Value) -> Self {
-        let requirements = |field: &str| list(value, field).iter().map(Requirement::of).collect();
+    pub fn from_value(value: &Value) -> Self {
+        let requirements = |field: &str| list(value, field).iter().map(Requirement::from_value).collect();
         Self { labels: requirements("matchExpressions"), fields: requirements("matchFields") }
     }
 
     /// A term that matches the node with this name.
-    pub fn named(node: &str) -> Self {
+    pub fn for_node(node: &str) -> Self {
         let name = Requirement { key: "metadata.name".into(), operator: "In".into(), values: vec![node.into()] };
         Self { labels: Vec::new(), fields: vec![name] }
     }
@@ -100,10 +100,10 @@ impl Term {
     /// Whether it matches a node. labels: sorted by key. Source: component-helpers nodeaffinity.
     pub fn matches(&self, name: &str, labels: &[(Str, Str)]) -> bool {
         let field = |requirement: &Requirement| {
-            requirement.key == "metadata.name" && requirement.values.len() == 1 && requirement.holds(Some(name))
+            requirement.key == "metadata.name" && requirement.values.len() == 1 && requirement.matches(Some(name))
         };
         !(self.labels.is_empty() && self.fields.is_empty())
-            && self.labels.iter().all(|requirement| requirement.holds(label(labels, &requirement.key)))
+            && self.labels.iter().all(|requirement| requirement.matches(label(labels, &requirement.key)))
             && self.fields.iter().all(field)
     }
 }
@@ -122,15 +122,15 @@ pub struct Placement {
 
 impl Placement {
     /// Reads a PodSpec.
-    pub fn of(spec: &Value) -> Self {
+    pub fn from_spec(spec: &Value) -> Self {
         let required =
             ["affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms"];
         let terms = spec.path(&required).and_then(Value::as_list);
         Self {
             node_name: Str::from(spec.str_at(&["nodeName"])),
             selector: labels_of(spec.get("nodeSelector")),
-            required: terms.map(|terms| terms.iter().map(Term::of).collect()),
-            tolerations: list(spec, "tolerations").iter().map(Toleration::of).collect(),
+            required: terms.map(|terms| terms.iter().map(Term::from_value).collect()),
+            tolerations: list(spec, "tolerations").iter().map(Toleration::from_value).collect(),
         }
     }
 
@@ -141,7 +141,7 @@ impl Placement {
     }
 
     /// Whether the pod names this node or none.
-    pub fn names(&self, node: &str) -> bool {
+    pub fn allows_node_name(&self, node: &str) -> bool {
         self.node_name.is_empty() || self.node_name == node
     }
 
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn a_pod_says_by_selector_and_affinity_where_it_may_run() {
         let labels = labels_of(Some(&value!({ "zone": "a", "cores": "8" })));
-        let selects = |spec: Value| Placement::of(&spec).selects("n1", &labels);
+        let selects = |spec: Value| Placement::from_spec(&spec).selects("n1", &labels);
         let requires = |terms: Value| {
             let mut spec = Value::Null;
             let way = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -214,7 +214,7 @@ mod tests {
     fn tolerations_cover_taints() {
         let taint = |effect: &str| Taint { key: "k".into(), value: "v".into(), effect: effect.into() };
         let tolerates = |tolerations: Value, effects: &[&str]| {
-            let placement = Placement::of(&value!({ "tolerations": tolerations }));
+            let placement = Placement::from_spec(&value!({ "tolerations": tolerations }));
             placement.tolerates_all(&[taint("NoSchedule"), taint("PreferNoSchedule")], effects)
         };
         assert!(tolerates(value!([]), &["NoExecute"]), "there is no such taint");

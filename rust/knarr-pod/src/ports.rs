@@ -15,7 +15,7 @@ pub struct HostPort {
 impl HostPort {
     /// Whether two pods with these ports cannot share a node: same protocol and port, and the same or overlapping
     /// addresses.
-    pub fn clashes(&self, other: &HostPort) -> bool {
+    pub fn conflicts_with(&self, other: &HostPort) -> bool {
         self.port == other.port
             && self.protocol == other.protocol
             && (self.address == other.address || self.address.is_empty() || other.address.is_empty())
@@ -57,6 +57,6 @@ mod tests {
         });
         let ports = host_ports(&spec);
         assert_eq!(ports.iter().map(|port| port.address.as_str()).collect::<Vec<_>>(), ["", "10.0.0.1", "10.0.0.3"]);
-        assert!(ports[0].clashes(&ports[1]) && !ports[1].clashes(&ports[2]));
+        assert!(ports[0].conflicts_with(&ports[1]) && !ports[1].conflicts_with(&ports[2]));
     }
 }

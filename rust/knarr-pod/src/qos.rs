@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use knarr_value::{Quantity, Str, Value};
 
 use crate::list;
-use crate::resources::{Quantities, amounts, together};
+use crate::resources::{Quantities, aggregate_containers, amounts};
 
 /// Guaranteed: every container has cpu and memory limits, with equal requests. BestEffort: none has any. Otherwise
 /// Burstable. A missing request equals the limit. Pod-level resources, if set, decide alone. Source: component-helpers'
@@ -33,7 +33,7 @@ pub fn class(spec: &Value) -> &'static str {
 
 /// The exact total requests of the containers, by resource.
 pub fn sum_of_requests(spec: &Value) -> BTreeMap<Str, Quantity> {
-    let sum = together(spec, |container| {
+    let sum = aggregate_containers(spec, |container| {
         let mut asked = Quantities::default();
         amounts(container, "requests").for_each(|(key, quantity)| asked.add_one(key, quantity));
         asked

@@ -26,7 +26,7 @@ pub trait Amounts: Clone + Default {
 /// The total requests of a pod's containers. Those that run at the same time, including sidecars, are added. Each init
 /// container sets a minimum, together with the sidecars that started before it. Source:
 /// k8s.io/component-helpers/resource.
-pub fn together<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
+pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
     let mut sum = T::default();
     for container in list(spec, "containers") {
         sum.add(&of(container));
@@ -220,7 +220,7 @@ pub fn pod_limits(spec: &Value) -> Resources {
 }
 
 fn total(spec: &Value, which: &str, of: impl Fn(&Value) -> Resources) -> Resources {
-    let mut sum = together(spec, of);
+    let mut sum = aggregate_containers(spec, of);
     let pod_level = spec.path(&["resources", which]).and_then(Value::as_map);
     for (name, value) in pod_level.into_iter().flat_map(|map| map.iter()) {
         if matches!(name.as_str(), "cpu" | "memory") || name.starts_with("hugepages-") {

@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::thread;
 use std::time::Duration;
 
-use knarr_base::restarting;
+use knarr_base::restart_on_panic;
 use pyo3::PyResult;
 use pyo3::exceptions::PyOSError;
 use tokio::runtime::{Builder, Runtime};
@@ -52,5 +52,5 @@ pub(crate) fn start_thread(name: &'static str, work: impl FnMut() + Send + 'stat
         tracing::error!(thread = name, error = why, "thread panicked, restarting");
         thread::sleep(PANIC_PAUSE);
     };
-    thread::Builder::new().name(name.to_owned()).spawn(move || restarting(work, tell)).map(drop)
+    thread::Builder::new().name(name.to_owned()).spawn(move || restart_on_panic(work, tell)).map(drop)
 }

@@ -24,12 +24,12 @@ use raft::{Config, INVALID_ID, RawNode, SnapshotStatus, StateRole};
 use crate::checkpoint::Checkpoint;
 use crate::error::{LogError, OpenError};
 use crate::identity::{self, Identity};
-use crate::log::{Entry, Hard, Log, LogOptions, Recovered, oldest_segment};
+use crate::log::{Entry, Log, LogContents, LogOptions, StoredHardState, oldest_segment};
 use crate::membership::{Change, Membership};
-use crate::message::{self, Malformed, exceeds};
+use crate::message::{self, Malformed, acknowledges_beyond};
 use crate::metadata::Snapshot;
-use crate::snapshot::{Received, adopt, load, open_newest, remove_incoming};
-use crate::storage::{Tail, from_raft, metadata, tail};
+use crate::snapshot::{ReceivedSnapshot, install, load, open_newest, remove_incoming};
+use crate::storage::{Tail, build_tail, from_raft, metadata};
 
 /// The options for opening a group.
 #[derive(Clone, Debug)]
@@ -70,7 +70,7 @@ pub struct Committed {
 
 /// The result of [`Group::process_ready`].
 #[derive(Debug, Default)]
-pub struct Done {
+pub struct Output {
     /// The pages and the file size of a snapshot that replaces everything before it.
     pub restored: Option<(Snapshot, Vec<Bytes>, u64)>,
     /// Entries to apply, after `restored`.
@@ -80,7 +80,7 @@ pub struct Done {
 }
 
 /// The state of a group after opening it.
-pub struct Started {
+pub struct OpenedGroup {
     /// The group, before an election; [`Group::process_ready`] returns the entries after the snapshot.
     pub group: Group,
     /// The pages of the newest snapshot; None for a new store.
@@ -113,15 +113,15 @@ pub struct Group {
     applied_term: Term,
     ticks: u64,
     /// The tick of each member's last message.
-    heard: BTreeMap<MemberId, u64>,
+    last_contact: BTreeMap<MemberId, u64>,
     /// The received snapshot, while Raft processes the message that offers it.
-    received: Option<Received>,
+    received: Option<ReceivedSnapshot>,
     /// Committed changes of members that have not been passed to Raft yet.
     changes: Vec<Change>,
     /// The newest durable snapshot.
-    newest: Option<Snapshot>,
+    newest_snapshot: Option<Snapshot>,
     /// The index of the snapshot that is being written.
-    begun: Option<LogIndex>,
+    pending_snapshot: Option<LogIndex>,
     /// Bytes in the log when the last snapshot began.
     snapshot_at_bytes: u64,
     /// Bytes in the log when it was opened.
@@ -137,7 +137,7 @@ impl Group {
     /// Opens log and snapshot, and verifies every synced byte.
     ///
     /// Errors: [`OpenError`], with file and offset. Nothing is changed then, but a torn batch at the end is cleared.
-    pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<Started, OpenError> {
+    pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<OpenedGroup, OpenError> {
         // A killed process may have left data that is not durable. Sync it, because everything read here is relied on.
         disk.sync_dir()?;
         remove_incoming(&*disk)?;
@@ -153,7 +153,7 @@ impl Group {
             }
         };
         let loaded = load(&*disk)?;
-        let (mut log, Recovered { hard, mut entries }) = Log::open(disk.clone(), options.log)?;
+        let (mut log, LogContents { hard, mut entries }) = Log::open(disk.clone(), options.log)?;
         let (mut snapshot, pages, snapshot_bytes) = match loaded {
             Some(loaded) => (loaded.snapshot, Some(loaded.pages), loaded.bytes),
             None => (Snapshot::default(), None, 0),
@@ -174,7 +174,7 @@ impl Group {
         if let Some(checkpoint) = &options.checkpoint {
             checkpoint.check_last(entries.last().map_or(snapshot.index, |last| LogIndex(last.index)))?;
         }
-        let tail = tail(hard, entries, &snapshot)?;
+        let tail = build_tail(hard, entries, &snapshot)?;
         let started_bytes = tail.bytes as u64;
         let config = Config {
             id: identity.id.0,
@@ -205,17 +205,17 @@ impl Group {
             applied: snapshot.index,
             applied_term: snapshot.term,
             ticks: 0,
-            heard: BTreeMap::new(),
+            last_contact: BTreeMap::new(),
             received: None,
             changes: Vec::new(),
-            newest: pages.is_some().then_some(snapshot),
-            begun: None,
+            newest_snapshot: pages.is_some().then_some(snapshot),
+            pending_snapshot: None,
             started_bytes,
             absent_bytes_max: 0,
             lost_entry: None,
             logged: events::LoggedState::new(hard),
         };
-        Ok(Started { group, pages, snapshot_bytes })
+        Ok(OpenedGroup { group, pages, snapshot_bytes })
     }
 
     /// Starts an election. A single member does this immediately; [`Group::process_ready`] then carries it out.
@@ -245,14 +245,14 @@ impl Group {
     }
 
     /// Starts a new incarnation of this member and returns its number, greater than `after` and all earlier ones.
-    pub fn begin_life(&mut self, after: u64) -> Result<u64, LogError> {
-        self.log.begin_life(self.hard(), after)?;
-        Ok(self.log.life)
+    pub fn begin_incarnation(&mut self, after: u64) -> Result<u64, LogError> {
+        self.log.begin_incarnation(self.hard_state(), after)?;
+        Ok(self.log.incarnation)
     }
 
-    fn hard(&self) -> Hard {
+    fn hard_state(&self) -> StoredHardState {
         let hard = &self.node.store().hard;
-        Hard { term: hard.term, vote: hard.vote, commit: hard.commit }
+        StoredHardState { term: hard.term, vote: hard.vote, commit: hard.commit }
     }
 
     /// This member, and the group at the beginning of the log.
@@ -275,7 +275,7 @@ impl Group {
 
     /// Whether it leads and has returned everything that was committed in earlier terms.
     #[must_use]
-    pub fn leads_on(&self) -> bool {
+    pub fn is_established_leader(&self) -> bool {
         self.leads() && self.applied_term == self.term()
     }
 
@@ -299,14 +299,14 @@ impl Group {
 
     /// The last entry of this member's log.
     #[must_use]
-    pub fn last(&self) -> LogIndex {
+    pub fn last_index(&self) -> LogIndex {
         LogIndex(self.node.raft.raft_log.last_index())
     }
 
     /// The state of another member; None if it does not exist. Only the leader knows which entries it has.
     #[must_use]
     pub fn progress(&self, id: MemberId) -> Option<Progress> {
-        let silent_ticks = self.heard.get(&id).map(|at| self.ticks - at);
+        let silent_ticks = self.last_contact.get(&id).map(|at| self.ticks - at);
         let matched = LogIndex(self.node.raft.prs().get(id.0)?.matched);
         Some(Progress { matched, silent_ticks })
     }
@@ -322,25 +322,25 @@ impl Group {
     /// if the leader should remove itself (then it hands over leadership instead). So check [`Group::membership`]
     /// later, and try again.
     #[must_use]
-    pub fn change(&mut self, change: &Change) -> bool {
+    pub fn propose_change(&mut self, change: &Change) -> bool {
         if self.leads() && *change == Change::Remove(self.identity.id) {
-            return self.hand_over();
+            return self.transfer_leadership();
         }
         self.node.propose_conf_change(Vec::new(), change.to_raft()).is_ok()
     }
 
     /// Asks up to which entry this member must have applied the log before it answers a read that begins now.
     /// [`Output::reads`] returns the result with `context`. The request may be lost: then repeat it.
-    pub fn read(&mut self, context: u64) {
+    pub fn request_read_index(&mut self, context: u64) {
         // A leader distinguishes requests only by these bytes, so they must differ between members and incarnations.
-        let unique = [self.identity.id.0, self.log.life, context];
+        let unique = [self.identity.id.0, self.log.incarnation, context];
         self.node.read_index(unique.map(u64::to_le_bytes).concat());
     }
 
     /// The context of a response, if the request belongs to this incarnation.
     fn own_read_context(&self, unique: &[u8]) -> Option<u64> {
         let (ours, context) = unique.split_last_chunk::<8>()?;
-        let is_ours = ours == [self.identity.id.0, self.log.life].map(u64::to_le_bytes).concat();
+        let is_ours = ours == [self.identity.id.0, self.log.incarnation].map(u64::to_le_bytes).concat();
         is_ours.then_some(u64::from_le_bytes(*context))
     }
 
@@ -359,7 +359,7 @@ impl Group {
     /// Processes the message that offers a snapshot, together with the snapshot.
     ///
     /// Errors: the message refers to another snapshot; nothing has changed.
-    pub fn receive(&mut self, message: Bytes, received: Received) -> Result<(), Malformed> {
+    pub fn receive_snapshot(&mut self, message: Bytes, received: ReceivedSnapshot) -> Result<(), Malformed> {
         let (mut message, snapshot) = message::decode(message)?;
         let snapshot = snapshot.filter(|snapshot| *snapshot == received.loaded.snapshot).ok_or(Malformed)?;
         message.mut_snapshot().set_metadata(metadata(&snapshot));
@@ -373,20 +373,23 @@ impl Group {
 
     fn handle_message(&mut self, message: Message) {
         let from = MemberId(message.from);
-        if message.to != self.identity.id.0 || self.membership.removed(from) || exceeds(&message, self.last()) {
+        if message.to != self.identity.id.0
+            || self.membership.was_removed(from)
+            || acknowledges_beyond(&message, self.last_index())
+        {
             return;
         }
         self.lost_entry = self.lost_entry.or_else(|| self.detect_lost_entry(&message));
         if self.lost_entry.is_some() {
             return;
         }
-        self.heard.insert(from, self.ticks);
+        self.last_contact.insert(from, self.ticks);
         let removes_me = |entry: &RaftEntry| {
             entry.entry_type == EntryType::EntryConfChange
                 && Change::decode(&entry.data) == Ok(Change::Remove(self.identity.id))
         };
         if self.leads() && message.msg_type == MessageType::MsgPropose && message.entries.iter().any(removes_me) {
-            self.hand_over();
+            self.transfer_leadership();
             return;
         }
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
@@ -398,11 +401,11 @@ impl Group {
     /// group.
     fn detect_lost_entry(&self, message: &Message) -> Option<LogIndex> {
         let is_heartbeat = message.msg_type == MessageType::MsgHeartbeat;
-        if is_heartbeat && message.commit > self.last().0 {
+        if is_heartbeat && message.commit > self.last_index().0 {
             return Some(LogIndex(message.commit));
         }
         let is_from_leader = is_heartbeat || message.msg_type == MessageType::MsgAppend;
-        (is_from_leader && self.membership.ids_of_voters() == [self.identity.id]).then(|| LogIndex(self.last().0 + 1))
+        (is_from_leader && self.membership.voter_ids() == [self.identity.id]).then(|| LogIndex(self.last_index().0 + 1))
     }
 
     /// An entry that this member once confirmed but no longer has, because its files were rolled back. Such a member
@@ -414,27 +417,27 @@ impl Group {
 
     /// The leader closed its connection, so it has probably died. Vote for others now, instead of waiting for its
     /// timeout. If it is alive, its next heartbeat restores everything.
-    pub fn leader_lost(&mut self) {
+    pub fn clear_leader(&mut self) {
         if !self.leads() {
             self.node.raft.leader_id = INVALID_ID;
         }
     }
 
-    pub fn unreachable(&mut self, id: MemberId) {
+    pub fn report_unreachable(&mut self, id: MemberId) {
         self.node.report_unreachable(id.0);
     }
 
     /// Reports whether the snapshot for `id` arrived.
-    pub fn sent(&mut self, id: MemberId, whole: bool) {
+    pub fn report_snapshot(&mut self, id: MemberId, whole: bool) {
         self.node.report_snapshot(id.0, if whole { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
 
     /// Hands over leadership to the voter with the longest log. Proposals are refused meanwhile. False: this member
     /// does not lead, or no other member responds.
-    pub fn hand_over(&mut self) -> bool {
+    pub fn transfer_leadership(&mut self) -> bool {
         let me = self.identity.id;
         let heard = |id: &MemberId| self.progress(*id)?.silent_ticks.filter(|ticks| *ticks <= limits::SILENT_TICKS_MAX);
-        let others = self.membership.ids_of_voters().into_iter().filter(|id| *id != me && heard(id).is_some());
+        let others = self.membership.voter_ids().into_iter().filter(|id| *id != me && heard(id).is_some());
         let best = others.max_by_key(|id| self.progress(*id).map(|progress| progress.matched));
         let Some(best) = best.filter(|_| self.leads()) else { return false };
         self.node.transfer_leader(best.0);
@@ -445,8 +448,8 @@ impl Group {
     /// is committed.
     ///
     /// Errors: the disk failed. This member must not be used any more: end the process, the log restores its state.
-    pub fn work(&mut self, net: &mut dyn Net) -> Result<Done, LogError> {
-        let mut done = Done::default();
+    pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<Output, LogError> {
+        let mut done = Output::default();
         while self.node.has_ready() {
             let mut ready = self.node.ready();
             self.persist_membership_commit(ready.committed_entries())?;
@@ -459,14 +462,14 @@ impl Group {
                 done.reads
                     .extend(self.own_read_context(&read.request_ctx).map(|context| (context, LogIndex(read.index))));
             }
-            self.take(ready.take_committed_entries(), &mut done.committed);
+            self.collect_committed(ready.take_committed_entries(), &mut done.committed);
             let entries = ready.take_entries();
             if let Some(hard) = ready.hs() {
                 self.node.mut_store().hard = hard.clone();
             }
             if ready.must_sync() || !entries.is_empty() {
                 let records: Vec<Entry> = entries.iter().map(from_raft).collect();
-                self.log.append(self.hard(), &records)?;
+                self.log.append(self.hard_state(), &records)?;
             }
             self.node.mut_store().append(entries);
             self.send(ready.take_persisted_messages(), net)?;
@@ -476,12 +479,12 @@ impl Group {
             }
             self.persist_membership_commit(light.committed_entries())?;
             self.send(light.take_messages(), net)?;
-            self.take(light.take_committed_entries(), &mut done.committed);
+            self.collect_committed(light.take_committed_entries(), &mut done.committed);
             self.node.advance_apply();
             self.reconfigure();
         }
         self.draw_timeout();
-        self.forget();
+        self.trim_entry_cache();
         self.log_election();
         Ok(done)
     }
@@ -491,7 +494,7 @@ impl Group {
     fn persist_membership_commit(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
         let change = committed.iter().rfind(|entry| entry.entry_type != EntryType::EntryNormal);
         match change.filter(|change| change.index > self.log.hard.commit) {
-            Some(change) => Ok(self.log.append(Hard { commit: change.index, ..self.hard() }, &[])?),
+            Some(change) => Ok(self.log.append(StoredHardState { commit: change.index, ..self.hard_state() }, &[])?),
             None => Ok(()),
         }
     }
@@ -504,38 +507,38 @@ impl Group {
                 continue;
             }
             let index = LogIndex(message.get_snapshot().get_metadata().index);
-            match &self.newest {
+            match &self.newest_snapshot {
                 Some(newest) if newest.index == index => match open_newest(&*self.disk, index) {
                     Ok(file) => net.send_file(to, message::encode(message, Some(newest)), file),
                     // The thread that writes snapshots has just finished a newer one.
-                    Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => self.sent(to, false),
+                    Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => self.report_snapshot(to, false),
                     Err(error) => return Err(error.into()),
                 },
-                _ => self.sent(to, false),
+                _ => self.report_snapshot(to, false),
             }
         }
         Ok(())
     }
 
     /// Adopts a snapshot that Raft has accepted. Power may be lost after any step: see [`Group::open`].
-    fn restore(&mut self, snapshot: SnapshotMetadata, done: &mut Done) -> Result<(), LogError> {
+    fn restore(&mut self, snapshot: SnapshotMetadata, done: &mut Output) -> Result<(), LogError> {
         let Some(received) = self.received.take().filter(|received| received.loaded.snapshot.index.0 == snapshot.index)
         else {
             panic!("Raft restores a snapshot that nobody received");
         };
-        let loaded = adopt(&*self.disk, received)?;
+        let loaded = install(&*self.disk, received)?;
         self.log.restart();
         self.node.mut_store().restart(snapshot);
         self.applied = loaded.snapshot.index;
         self.applied_term = loaded.snapshot.term;
         self.membership = loaded.snapshot.membership.clone();
-        self.newest = Some(loaded.snapshot.clone());
+        self.newest_snapshot = Some(loaded.snapshot.clone());
         done.committed.clear();
         done.restored = Some((loaded.snapshot, loaded.pages, loaded.bytes));
         Ok(())
     }
 
-    fn take(&mut self, entries: Vec<RaftEntry>, committed: &mut Vec<Committed>) {
+    fn collect_committed(&mut self, entries: Vec<RaftEntry>, committed: &mut Vec<Committed>) {
         for entry in entries {
             assert_eq!(entry.index, self.applied.0 + 1, "committed entries come in order");
             self.applied = LogIndex(entry.index);
@@ -564,7 +567,7 @@ impl Group {
                 Err(error) => panic!("Raft refuses a change of members that makes sense: {error}"),
             }
             if let Change::Remove(id) = change {
-                self.heard.remove(&id);
+                self.last_contact.remove(&id);
                 if id == self.identity.id && self.leads() {
                     self.node.raft.become_follower(self.node.raft.term, INVALID_ID);
                 }
@@ -574,7 +577,7 @@ impl Group {
 
     /// Everything after the last returned entry, committed or not; for a group that has lost its majority for good.
     #[must_use]
-    pub fn rest(&self) -> Vec<Committed> {
+    pub fn unapplied_entries(&self) -> Vec<Committed> {
         let data = |entry: &RaftEntry| match entry.entry_type {
             EntryType::EntryNormal => entry.data.clone(),
             _ => Bytes::new(),

@@ -26,7 +26,7 @@ impl Identity {
     /// The first member of a new group.
     #[must_use]
     pub fn founder(cluster: u64, name: &str, address: &str) -> Self {
-        Self { id: MemberId(1), founders: Membership::founded_by(cluster, name, address) }
+        Self { id: MemberId(1), founders: Membership::with_first_member(cluster, name, address) }
     }
 
     /// Encodes it, for the host that becomes this member.

@@ -35,7 +35,7 @@ impl Default for LogOptions {
 
 /// Raft's hard state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hard {
+pub(crate) struct StoredHardState {
     pub term: u64,
     pub vote: u64,
     pub commit: u64,
@@ -80,9 +80,9 @@ pub(crate) struct Log {
     batch: u64,
     segments: Vec<Segment>,
     /// The hard state that is on the disk.
-    pub hard: Hard,
+    pub hard: StoredHardState,
     /// The number of this incarnation; numbers increase, with gaps.
-    pub life: u64,
+    pub incarnation: u64,
     /// The next batch begins with a [`RESTART`].
     restarts: bool,
     /// Bytes appended since the log was opened.
@@ -91,8 +91,8 @@ pub(crate) struct Log {
 
 /// The contents of a log when it was opened.
 #[derive(Debug, Default)]
-pub(crate) struct Recovered {
-    pub hard: Hard,
+pub(crate) struct LogContents {
+    pub hard: StoredHardState,
     /// The entries, in order and without gaps.
     pub entries: Vec<Entry>,
 }
@@ -144,7 +144,7 @@ pub(crate) fn prepare_spare(disk: &dyn Disk, size: u64) -> Result<(), DiskError>
 }
 
 impl Log {
-    pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Self, Recovered), OpenError> {
+    pub fn open(disk: Arc<dyn Disk>, options: LogOptions) -> Result<(Self, LogContents), OpenError> {
         let names = disk.list()?;
         let numbers: Vec<u32> = names.iter().filter_map(|name| segment_number(name)).collect();
         let mut recovery = Recovery::default();
@@ -158,7 +158,7 @@ impl Log {
             }
             let mut file = disk.open(&name)?;
             let bytes = read_all(&*file)?;
-            let end = recovery.segment(&name, *number, &bytes)?;
+            let end = recovery.read_segment(&name, *number, &bytes)?;
             if let Some(torn) = end.torn {
                 // Clear the sectors of a torn batch. They carry the number that the next batch will have, and if that
                 // one is torn too, the two could be mixed up.
@@ -188,8 +188,20 @@ impl Log {
         let Recovery { batch, hard, entries, life, .. } = recovery;
         let batch = batch.unwrap_or(1);
         Ok((
-            Self { disk, options, file, offset, size, batch, segments, hard, life, restarts: false, appended_bytes: 0 },
-            Recovered { hard, entries },
+            Self {
+                disk,
+                options,
+                file,
+                offset,
+                size,
+                batch,
+                segments,
+                hard,
+                incarnation: life,
+                restarts: false,
+                appended_bytes: 0,
+            },
+            LogContents { hard, entries },
         ))
     }
 
@@ -216,20 +228,20 @@ impl Log {
 
     /// Starts another incarnation, durable when this returns. Its number is greater than `after` and than all earlier
     /// ones.
-    pub fn begin_life(&mut self, hard: Hard, after: u64) -> Result<(), DiskError> {
-        self.life = self.life.max(after) + 1;
+    pub fn begin_incarnation(&mut self, hard: StoredHardState, after: u64) -> Result<(), DiskError> {
+        self.incarnation = self.incarnation.max(after) + 1;
         self.append(hard, &[])
     }
 
     /// Appends hard state and entries as one batch, with one write and one sync. After an error the log must not be
     /// used any more.
-    pub fn append(&mut self, hard: Hard, entries: &[Entry]) -> Result<(), DiskError> {
+    pub fn append(&mut self, hard: StoredHardState, entries: &[Entry]) -> Result<(), DiskError> {
         self.hard = hard;
         let mut payload = Vec::with_capacity(64 + entries.iter().map(|entry| entry.data.len() + 32).sum::<usize>());
         if self.offset == 0 {
             put_number(&mut payload, SEGMENT, self.size);
         }
-        put_number(&mut payload, INCARNATION, self.life);
+        put_number(&mut payload, INCARNATION, self.incarnation);
         put_hard(&mut payload, hard);
         if std::mem::take(&mut self.restarts) {
             payload.push(RESTART);
@@ -268,7 +280,7 @@ impl Log {
 
     /// Continues in a new segment, and returns its number; None if the disk has no space for it. The segment gets the
     /// hard state at once, because all earlier ones may be released before the next entry.
-    pub fn begin_segment(&mut self, hard: Hard) -> Result<Option<u32>, DiskError> {
+    pub fn begin_segment(&mut self, hard: StoredHardState) -> Result<Option<u32>, DiskError> {
         if self.offset > 0 {
             match self.roll(0) {
                 // Only this first step may fail safely, because the segment does not exist yet.
@@ -319,7 +331,7 @@ fn put_number(out: &mut Vec<u8>, kind: u8, number: u64) {
     out.extend(number.to_le_bytes());
 }
 
-fn put_hard(out: &mut Vec<u8>, hard: Hard) {
+fn put_hard(out: &mut Vec<u8>, hard: StoredHardState) {
     out.push(HARD_STATE);
     for number in [hard.term, hard.vote, hard.commit] {
         out.extend(number.to_le_bytes());
@@ -347,7 +359,7 @@ struct SegmentEnd {
 struct Recovery {
     /// The next expected batch; None before the first.
     batch: Option<u64>,
-    hard: Hard,
+    hard: StoredHardState,
     life: u64,
     entries: Vec<Entry>,
     last_index_of_segment: u64,
@@ -356,7 +368,7 @@ struct Recovery {
 }
 
 impl Recovery {
-    fn segment(&mut self, name: &str, number: u32, bytes: &[u8]) -> Result<SegmentEnd, OpenError> {
+    fn read_segment(&mut self, name: &str, number: u32, bytes: &[u8]) -> Result<SegmentEnd, OpenError> {
         self.last_index_of_segment = 0;
         let damaged = |offset: usize, what: &'static str| OpenError::Damaged {
             file: name.to_owned(),
@@ -437,7 +449,7 @@ impl Recovery {
                 }
                 HARD_STATE => {
                     let mut next = || take_number(&mut payload).ok_or(SHORT);
-                    self.hard = Hard { term: next()?, vote: next()?, commit: next()? };
+                    self.hard = StoredHardState { term: next()?, vote: next()?, commit: next()? };
                 }
                 INCARNATION => self.life = take_number(&mut payload).ok_or(SHORT)?,
                 RESTART => {

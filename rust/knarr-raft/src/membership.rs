@@ -11,7 +11,7 @@ pub enum Change {
     /// A learner becomes a voter.
     Promote(MemberId),
     /// A voter gets another name or address.
-    Describe(Member),
+    Update(Member),
     /// A member leaves permanently.
     Remove(MemberId),
 }
@@ -43,7 +43,7 @@ pub struct Membership {
 impl Membership {
     /// A new group with one voter.
     #[must_use]
-    pub fn founded_by(cluster: u64, name: &str, address: &str) -> Self {
+    pub fn with_first_member(cluster: u64, name: &str, address: &str) -> Self {
         let id = MemberId(1);
         let first = Member { id, name: name.to_owned(), address: address.to_owned(), voter: true };
         Self { cluster, members: vec![first], last: id }
@@ -57,7 +57,7 @@ impl Membership {
 
     /// Whether `id` was a member and is no longer one.
     #[must_use]
-    pub fn removed(&self, id: MemberId) -> bool {
+    pub fn was_removed(&self, id: MemberId) -> bool {
         id <= self.last && self.get(id).is_none()
     }
 
@@ -68,7 +68,7 @@ impl Membership {
     }
 
     #[must_use]
-    pub fn ids_of_voters(&self) -> Vec<MemberId> {
+    pub fn voter_ids(&self) -> Vec<MemberId> {
         self.ids(true).into_iter().map(MemberId).collect()
     }
 
@@ -94,7 +94,7 @@ impl Membership {
                 let learner = self.members.iter_mut().find(|member| member.id == *id && !member.voter);
                 learner.map(|member| member.voter = true).is_some()
             }
-            Change::Describe(member) => {
+            Change::Update(member) => {
                 let voter = self.members.iter_mut().find(|other| other.id == member.id && other.voter);
                 voter.map(|voter| voter.clone_from(member)).is_some()
             }
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn ids_are_never_given_twice_and_a_voter_stays() {
-        let mut group = Membership::founded_by(7, "a", "10.0.0.1:6444");
+        let mut group = Membership::with_first_member(7, "a", "10.0.0.1:6444");
         let member =
             |id, name: &str| Member { id: MemberId(id), name: name.into(), address: String::new(), voter: false };
         assert!(!group.apply(&Change::Remove(MemberId(1))), "the last voter");
@@ -124,9 +124,9 @@ mod tests {
         assert!(group.apply(&Change::Add(member(2, "b"))));
         assert!(!group.apply(&Change::Remove(MemberId(1))), "a learner does not vote");
         assert!(group.apply(&Change::Promote(MemberId(2))) && !group.apply(&Change::Promote(MemberId(2))));
-        assert!(group.apply(&Change::Remove(MemberId(1))) && group.removed(MemberId(1)));
+        assert!(group.apply(&Change::Remove(MemberId(1))) && group.was_removed(MemberId(1)));
         assert!(!group.apply(&Change::Add(member(1, "a"))) && !group.apply(&Change::Add(member(2, "a"))));
         assert!(group.apply(&Change::Add(member(3, "a"))));
-        assert!(!group.removed(MemberId(4)) && !group.is_alone(MemberId(2)));
+        assert!(!group.was_removed(MemberId(4)) && !group.is_alone(MemberId(2)));
     }
 }

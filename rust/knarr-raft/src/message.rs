@@ -160,9 +160,7 @@ impl Change {
                 (eraftpb::ConfChangeType::AddLearnerNode, member.id, wire_member(member).encode_to_vec())
             }
             Self::Promote(id) => (eraftpb::ConfChangeType::AddNode, *id, Vec::new()),
-            Self::Describe(member) => {
-                (eraftpb::ConfChangeType::AddNode, member.id, wire_member(member).encode_to_vec())
-            }
+            Self::Update(member) => (eraftpb::ConfChangeType::AddNode, member.id, wire_member(member).encode_to_vec()),
             Self::Remove(id) => (eraftpb::ConfChangeType::RemoveNode, *id, Vec::new()),
         };
         eraftpb::ConfChange { change_type: kind, node_id: id.0, context: context.into(), ..Default::default() }
@@ -178,7 +176,7 @@ impl Change {
         };
         match change.kind {
             0 if change.context.is_empty() => Ok(Self::Promote(id)),
-            0 => member(true).map(Self::Describe),
+            0 => member(true).map(Self::Update),
             1 => Ok(Self::Remove(id)),
             2 => member(false).map(Self::Add),
             _ => Err(Malformed),
@@ -347,7 +345,7 @@ fn has_possible_numbers(message: &Message, kind: eraftpb::MessageType) -> bool {
 }
 
 /// Whether a message acknowledges entries after `last`. Raft would count them as replicated.
-pub(crate) fn exceeds(message: &eraftpb::Message, last: LogIndex) -> bool {
+pub(crate) fn acknowledges_beyond(message: &eraftpb::Message, last: LogIndex) -> bool {
     message.msg_type == eraftpb::MessageType::MsgAppendResponse && message.index > last.0
 }
 

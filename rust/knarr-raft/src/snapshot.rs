@@ -55,12 +55,12 @@ impl<'a> SnapshotWriter<'a> {
         let mut head = MAGIC.to_vec();
         head.extend(VERSION.to_le_bytes());
         head.extend(message::encode_snapshot(snapshot));
-        writer.page(&head)?;
+        writer.write_page(&head)?;
         Ok(writer)
     }
 
     /// Appends a page. It must not be empty, because an empty one marks the end of the file.
-    pub fn page(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
+    pub fn write_page(&mut self, bytes: &[u8]) -> Result<(), DiskError> {
         let length = bytes.len() as u32;
         self.buffer.extend(length.to_le_bytes());
         self.buffer.extend(checksum(self.number, bytes).to_le_bytes());
@@ -78,7 +78,7 @@ impl<'a> SnapshotWriter<'a> {
 
     /// Makes the snapshot durable and the newest one, then removes older ones. Returns its size in bytes.
     pub fn finish(mut self) -> Result<u64, DiskError> {
-        self.page(&[])?;
+        self.write_page(&[])?;
         self.flush()?;
         self.file.sync_data()?;
         make_newest(self.disk, TEMPORARY, self.index)?;
@@ -114,7 +114,7 @@ pub(crate) fn open_newest(disk: &dyn Disk, index: LogIndex) -> Result<Box<dyn Fi
 
 /// A snapshot file that arrives in pieces. There may be several, because a new leader and the previous one may both
 /// send theirs.
-pub struct Incoming {
+pub struct SnapshotReceiver {
     file: Box<dyn File>,
     name: TemporaryFile,
     offset: u64,
@@ -134,7 +134,7 @@ impl Drop for TemporaryFile {
     }
 }
 
-impl Incoming {
+impl SnapshotReceiver {
     /// Creates the temporary file.
     pub fn new(disk: Arc<dyn Disk>) -> Result<Self, DiskError> {
         let mut number = 0;
@@ -149,7 +149,7 @@ impl Incoming {
     }
 
     /// Processes the next piece. False: it is not the expected one, so the sender has to start again.
-    pub fn take(&mut self, piece: &message::Piece) -> Result<bool, DiskError> {
+    pub fn write_piece(&mut self, piece: &message::Piece) -> Result<bool, DiskError> {
         if piece.offset != self.offset {
             return Ok(false);
         }
@@ -161,23 +161,23 @@ impl Incoming {
     /// Syncs and verifies the received file.
     ///
     /// Errors: the disk failed, or the file is damaged.
-    pub fn finish(mut self) -> Result<Received, OpenError> {
+    pub fn finish(mut self) -> Result<ReceivedSnapshot, OpenError> {
         self.file.sync_data()?;
         // Sync the name too, because it may have belonged to another file whose removal a power loss could still undo.
         self.name.disk.sync_dir()?;
         let loaded = read(&*self.name.disk, self.name.name.as_deref().unwrap_or_default())?;
-        Ok(Received { loaded, name: self.name })
+        Ok(ReceivedSnapshot { loaded, name: self.name })
     }
 }
 
 /// A complete snapshot of another member on this member's disk, for [`crate::Group::receive_snapshot`].
-pub struct Received {
-    pub(crate) loaded: Loaded,
+pub struct ReceivedSnapshot {
+    pub(crate) loaded: SnapshotFile,
     name: TemporaryFile,
 }
 
 /// Makes a received snapshot this member's own.
-pub(crate) fn adopt(disk: &dyn Disk, mut received: Received) -> Result<Loaded, DiskError> {
+pub(crate) fn install(disk: &dyn Disk, mut received: ReceivedSnapshot) -> Result<SnapshotFile, DiskError> {
     if let Some(name) = received.name.name.take() {
         make_newest(disk, &name, received.loaded.snapshot.index.0)?;
     }
@@ -203,7 +203,7 @@ pub fn read_file(disk: &dyn Disk, name: &str) -> Result<(Snapshot, Vec<Bytes>), 
 }
 
 /// A verified snapshot file: its metadata, its pages and its size on disk.
-pub(crate) struct Loaded {
+pub(crate) struct SnapshotFile {
     pub snapshot: Snapshot,
     pub pages: Vec<Bytes>,
     pub bytes: u64,
@@ -216,7 +216,7 @@ pub fn newest(disk: &dyn Disk) -> Result<Option<(String, LogIndex)>, DiskError> 
 }
 
 /// Reads and verifies the newest snapshot, if there is one.
-pub(crate) fn load(disk: &dyn Disk) -> Result<Option<Loaded>, OpenError> {
+pub(crate) fn load(disk: &dyn Disk) -> Result<Option<SnapshotFile>, OpenError> {
     let Some((file, index)) = newest(disk)? else { return Ok(None) };
     let loaded = read(disk, &file)?;
     if loaded.snapshot.index != index {
@@ -226,7 +226,7 @@ pub(crate) fn load(disk: &dyn Disk) -> Result<Option<Loaded>, OpenError> {
 }
 
 /// Reads and verifies a snapshot file.
-fn read(disk: &dyn Disk, file: &str) -> Result<Loaded, OpenError> {
+fn read(disk: &dyn Disk, file: &str) -> Result<SnapshotFile, OpenError> {
     let bytes = Bytes::from(read_all(&*disk.open(file)?)?);
     let damaged = |offset: usize, what| OpenError::Damaged { file: file.to_owned(), offset: offset as u64, what };
     let mut pages = Vec::new();
@@ -256,7 +256,7 @@ fn read(disk: &dyn Disk, file: &str) -> Result<Loaded, OpenError> {
     let head = pages.remove(0);
     let snapshot = parse_head(&head).filter(|snapshot| snapshot.index.0.max(snapshot.term.0) <= message::NUMBER_MAX);
     let snapshot = snapshot.ok_or_else(|| damaged(0, "not a snapshot of this version"))?;
-    Ok(Loaded { snapshot, pages, bytes: bytes.len() as u64 })
+    Ok(SnapshotFile { snapshot, pages, bytes: bytes.len() as u64 })
 }
 
 fn parse_head(head: &[u8]) -> Option<Snapshot> {

@@ -9,7 +9,7 @@ use raft::eraftpb::{ConfState, Entry as RaftEntry, EntryType, HardState, Snapsho
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::error::OpenError;
-use crate::log::{Entry, Hard};
+use crate::log::{Entry, StoredHardState};
 use crate::membership::Membership;
 use crate::metadata::Snapshot;
 
@@ -57,7 +57,7 @@ impl Tail {
     }
 
     /// Drops the oldest entries, at most up to `until`, until only `bytes_max` are left.
-    pub fn forget(&mut self, until: u64, bytes_max: usize) {
+    pub fn trim(&mut self, until: u64, bytes_max: usize) {
         while self.bytes > bytes_max
             && let Some(first) = self.entries.front()
             && first.index <= until
@@ -144,25 +144,25 @@ impl Storage for Tail {
 
 pub(crate) fn metadata(snapshot: &Snapshot) -> SnapshotMetadata {
     let mut metadata = SnapshotMetadata { index: snapshot.index.0, term: snapshot.term.0, ..Default::default() };
-    metadata.set_conf_state(conf(&snapshot.membership));
+    metadata.set_conf_state(conf_state(&snapshot.membership));
     metadata
 }
 
-pub(crate) fn conf(membership: &Membership) -> ConfState {
+pub(crate) fn conf_state(membership: &Membership) -> ConfState {
     ConfState { voters: membership.ids(true), learners: membership.ids(false), ..ConfState::default() }
 }
 
 /// The entries of the log after the snapshot.
 ///
 /// Errors: committed entries are missing.
-pub(crate) fn tail(hard: Hard, entries: Vec<Entry>, snapshot: &Snapshot) -> Result<Tail, OpenError> {
+pub(crate) fn build_tail(hard: StoredHardState, entries: Vec<Entry>, snapshot: &Snapshot) -> Result<Tail, OpenError> {
     // A snapshot contains only committed entries, but the commit index in the stored hard state may be lower.
     let commit = hard.commit.max(snapshot.index.0);
     let hard = HardState { term: hard.term.max(snapshot.term.0), vote: hard.vote, commit, ..HardState::default() };
     let before = (snapshot.index.0, snapshot.term.0);
     let mut tail = Tail {
         hard,
-        conf: conf(&snapshot.membership),
+        conf: conf_state(&snapshot.membership),
         entries: Default::default(),
         bytes: 0,
         before,
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn a_log_that_lacks_committed_entries_is_an_error() {
-        let opened = tail(Hard { term: 1, vote: 1, commit: 5 }, Vec::new(), &Snapshot::default());
+        let opened = build_tail(StoredHardState { term: 1, vote: 1, commit: 5 }, Vec::new(), &Snapshot::default());
         assert_eq!(opened.err(), Some(OpenError::Truncated { last: LogIndex(0), committed: LogIndex(5) }));
     }
 }

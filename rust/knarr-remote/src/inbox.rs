@@ -77,7 +77,7 @@ impl Inbox {
 }
 
 /// Reads the lists and watches of one kind.
-pub struct Listing {
+pub struct KindReceiver {
     kind: usize,
     inbox: Arc<Inbox>,
     known: Mutex<ListState>,
@@ -94,9 +94,9 @@ struct ListState {
     rest: Vec<u8>,
 }
 
-impl Listing {
+impl KindReceiver {
     pub fn new(kind: usize, inbox: Arc<Inbox>) -> Self {
-        Listing { kind, inbox, known: Mutex::default() }
+        KindReceiver { kind, inbox, known: Mutex::default() }
     }
 
     fn key(&self, object: &Value) -> Key {
@@ -130,7 +130,7 @@ fn parse(text: &[u8]) -> Result<Value, Error> {
     json::from_slice(text).map_err(|_| Error::Json { offset: 0, why: "the text is not JSON" })
 }
 
-impl Receiver for Listing {
+impl Receiver for KindReceiver {
     fn begin(&self) {
         self.known.lock().listing.clear();
     }
@@ -188,7 +188,7 @@ mod tests {
     #[test]
     fn a_list_and_its_watch_leave_the_newest_state_of_each_object() {
         let inbox = Arc::new(Inbox::default());
-        let listing = Listing::new(0, inbox.clone());
+        let listing = KindReceiver::new(0, inbox.clone());
         let item = |name: &str| format!(r#"{{"metadata":{{"name":"{name}","resourceVersion":"7"}}}}"#);
         let list = |names: &[&str]| {
             let items: Vec<String> = names.iter().map(|name| item(name)).collect();

@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream};
 use http::{HeaderValue, Method};
 use knarr_base::{BoxFuture, Term};
 use knarr_client::{Call, Client, Follow, Observer};
-use knarr_io::scheduler::{Cluster, Each, Write, binding};
+use knarr_io::scheduler::{Cluster, ObjectHandler, Write, binding};
 use knarr_scheduler::Assignment;
 use knarr_scheduler::changes::{SUBJECTS, Subject};
 use knarr_value::{Map, Str, Value, json};
@@ -28,7 +28,7 @@ use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
 use tracing::warn;
 
-use inbox::{Inbox, Listing};
+use inbox::{Inbox, KindReceiver};
 
 /// Bindings that are sent at once.
 const BINDINGS_MAX: usize = 100;
@@ -42,7 +42,7 @@ const JSON: &str = "application/json";
 const TERM: Term = Term(1);
 
 /// An API server. It is idle until `lead(true)`, but follows all changes.
-pub struct Remote {
+pub struct RemoteCluster {
     client: Client,
     runtime: Handle,
     inbox: Arc<Inbox>,
@@ -50,13 +50,19 @@ pub struct Remote {
     watches: Mutex<Vec<AbortHandle>>,
 }
 
-impl Remote {
+impl RemoteCluster {
     pub fn new(client: Client, runtime: Handle) -> Self {
-        Remote { client, runtime, inbox: Arc::default(), leads: AtomicBool::new(false), watches: Mutex::default() }
+        RemoteCluster {
+            client,
+            runtime,
+            inbox: Arc::default(),
+            leads: AtomicBool::new(false),
+            watches: Mutex::default(),
+        }
     }
 
     /// Begin or stop placing pods.
-    pub fn lead(&self, leads: bool) {
+    pub fn set_leading(&self, leads: bool) {
         self.leads.store(leads, Ordering::Release);
         self.inbox.wake();
     }
@@ -82,7 +88,7 @@ impl Remote {
     }
 }
 
-impl Drop for Remote {
+impl Drop for RemoteCluster {
     fn drop(&mut self) {
         self.end_watches();
     }
@@ -108,8 +114,8 @@ impl Observer for FailureLog {
     }
 }
 
-impl Cluster for Remote {
-    fn load(&self, each: Each<'_>) {
+impl Cluster for RemoteCluster {
+    fn load(&self, each: ObjectHandler<'_>) {
         self.end_watches();
         self.inbox.clear();
         let mut lists = 0;
@@ -127,7 +133,7 @@ impl Cluster for Remote {
                 list_accept: HeaderValue::from_static(JSON),
                 page: PAGE,
             };
-            let (client, listing) = (self.client.clone(), Arc::new(Listing::new(at, self.inbox.clone())));
+            let (client, listing) = (self.client.clone(), Arc::new(KindReceiver::new(at, self.inbox.clone())));
             let log = Arc::new(FailureLog { resource: plural, failing: false.into() });
             let watch = async move { client.follow(follow, listing, log).await };
             self.watches.lock().push(self.runtime.spawn(watch).abort_handle());
@@ -137,7 +143,7 @@ impl Cluster for Remote {
         self.take(Duration::ZERO, each);
     }
 
-    fn take(&self, limit: Duration, each: Each<'_>) {
+    fn take(&self, limit: Duration, each: ObjectHandler<'_>) {
         for ((at, namespace, name), object) in self.inbox.take(limit) {
             each(SUBJECTS[at].0, &namespace, &name, object.as_ref());
         }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use knarr_base::limits::{ENTRY_BYTES_MAX, PATIENCE_TICKS_MAX, RETRY_TICKS};
+use knarr_base::limits::{ENTRY_BYTES_MAX, REQUEST_TIMEOUT_TICKS, RETRY_TICKS};
 use knarr_base::{MemberId, Term};
 use knarr_raft::Group;
 use knarr_store::{Batch, ProposalId, StoreError};
@@ -23,7 +23,7 @@ struct PendingProposal<R> {
 }
 
 /// The results since the last call.
-pub(crate) struct Settled<R> {
+pub(crate) struct Completions<R> {
     pub answers: Vec<(R, StoreError)>,
     pub count: usize,
     pub bytes: usize,
@@ -76,7 +76,7 @@ impl<R> Proposals<R> {
     }
 
     /// The range of sequence numbers from the oldest unsettled one.
-    pub fn waiting(&self) -> impl Iterator<Item = u64> + use<R> {
+    pub fn pending_sequences(&self) -> impl Iterator<Item = u64> + use<R> {
         self.first_sequence()..=self.sequence
     }
 
@@ -105,15 +105,15 @@ impl<R> Proposals<R> {
     /// Adds a command; [`Proposals::flush`] sends an entry that is not full yet.
     pub fn submit(&mut self, group: &mut Group, now: u64, command: Vec<u8>, reply: Option<R>) {
         let bytes = Some(command.len());
-        self.take(group, now, command, bytes, reply);
+        self.enqueue(group, now, command, bytes, reply);
     }
 
     /// Adds a command of this member itself, which nobody waits for or counts.
     pub fn submit_own(&mut self, group: &mut Group, now: u64, command: Vec<u8>) {
-        self.take(group, now, command, None, None);
+        self.enqueue(group, now, command, None, None);
     }
 
-    fn take(&mut self, group: &mut Group, now: u64, command: Vec<u8>, bytes: Option<usize>, reply: Option<R>) {
+    fn enqueue(&mut self, group: &mut Group, now: u64, command: Vec<u8>, bytes: Option<usize>, reply: Option<R>) {
         self.sequence += 1;
         let sequence = self.sequence;
         let alone = group.membership().is_alone(self.member);
@@ -134,7 +134,7 @@ impl<R> Proposals<R> {
     }
 
     /// Proposes again what may have been lost because of a new leader, or on the way to the leader.
-    pub fn repeat(&mut self, group: &mut Group, now: u64) {
+    pub fn resend(&mut self, group: &mut Group, now: u64) {
         let leader = leader_of(group);
         let lost = !group.leads() && now - self.progressed_at >= RETRY_TICKS;
         if self.waiting.is_empty() || leader.is_none() || leader == self.leader && !lost {
@@ -168,7 +168,7 @@ impl<R> Proposals<R> {
     }
 
     /// A proposal was applied. Returns its caller, if one is still waiting.
-    pub fn applied(&mut self, now: u64, sequence: u64) -> Option<R> {
+    pub fn complete(&mut self, now: u64, sequence: u64) -> Option<R> {
         let at = usize::try_from(sequence.checked_sub(self.first_sequence())?).ok()?;
         if at == 0 {
             self.progressed_at = now;
@@ -187,17 +187,17 @@ impl<R> Proposals<R> {
     }
 
     /// Gives up on proposals that have waited too long, and returns how much was settled since the last call.
-    pub fn settled(&mut self, now: u64) -> Settled<R> {
+    pub fn take_completions(&mut self, now: u64) -> Completions<R> {
         let mut answers = Vec::new();
         while let Some(Some(oldest)) = self.waiting.front()
-            && now - oldest.since >= PATIENCE_TICKS_MAX
+            && now - oldest.since >= REQUEST_TIMEOUT_TICKS
             && let Some(Some(given_up)) = self.waiting.pop_front()
         {
             let error = if given_up.sent { StoreError::OutcomeUnknown } else { StoreError::NoLeader };
             answers.extend(given_up.reply.map(|reply| (reply, error)));
             self.settle(given_up.bytes);
         }
-        Settled { answers, count: std::mem::take(&mut self.count), bytes: std::mem::take(&mut self.bytes) }
+        Completions { answers, count: std::mem::take(&mut self.count), bytes: std::mem::take(&mut self.bytes) }
     }
 
     pub fn is_empty(&self) -> bool {

@@ -3,7 +3,7 @@
 //! progress wait for the next one.
 
 use knarr_base::LogIndex;
-use knarr_base::limits::PATIENCE_TICKS_MAX;
+use knarr_base::limits::REQUEST_TIMEOUT_TICKS;
 use knarr_raft::Group;
 use knarr_store::StoreError;
 
@@ -17,7 +17,7 @@ struct PendingRead<R> {
 
 impl<R> PendingRead<R> {
     fn is_expired(&self, now: u64) -> bool {
-        now - self.arrived_at >= PATIENCE_TICKS_MAX
+        now - self.arrived_at >= REQUEST_TIMEOUT_TICKS
     }
 }
 
@@ -64,7 +64,7 @@ impl<R> Reads<R> {
             _ => return,
         }
         self.context += 1;
-        group.read(self.context);
+        group.request_read_index(self.context);
     }
 
     /// Records the leader's response to a request.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use knarr_base::{Disk, MemberId, Rng};
 use knarr_raft::{Group, Identity, Snapshot, SnapshotWriter, identity, snapshot};
-use knarr_store::{Machine, one_by_one};
+use knarr_store::{Machine, run_sequentially};
 
 use crate::replica::{OpenError, restore};
 
@@ -36,11 +36,11 @@ pub fn recover(
 ) -> Result<(), OpenError> {
     let mut started = Group::open(disk.clone(), raft, rng)?;
     let machine = match started.pages.take() {
-        Some(pages) => restore(&pages, started.group.applied(), one_by_one).map_err(OpenError::Malformed)?,
+        Some(pages) => restore(&pages, started.group.applied(), run_sequentially).map_err(OpenError::Malformed)?,
         None => Machine::new(),
     };
     let mut last = (started.group.applied(), started.group.term());
-    for entry in started.group.rest() {
+    for entry in started.group.unapplied_entries() {
         last = (entry.index, entry.term);
         machine.apply(entry.index, entry.term, entry.data).map_err(OpenError::Malformed)?;
     }
@@ -50,7 +50,7 @@ pub fn recover(
     if last.0.0 > 0 {
         let pin = machine.pin();
         let mut writer = SnapshotWriter::new(&*disk, &snapshot).map_err(failed)?;
-        machine.pages(&pin, |page| writer.page(&page)).map_err(failed)?;
+        machine.write_pages(&pin, |page| writer.write_page(&page)).map_err(failed)?;
         writer.finish().map_err(failed)?;
     }
     identity::write(&*disk, founder).map_err(failed)
@@ -60,18 +60,18 @@ pub fn recover(
 /// it, which is removed. skipped: for [`Machine::skip_revisions`]; with 0, revisions and history stay.
 ///
 /// Errors: [`OpenError`]: the file is damaged, or a disk error.
-pub fn found(disk: &dyn Disk, name: &str, founder: &Identity, skipped: u64) -> Result<(), OpenError> {
+pub fn create_from_snapshot(disk: &dyn Disk, name: &str, founder: &Identity, skipped: u64) -> Result<(), OpenError> {
     let failed = |error: knarr_base::DiskError| OpenError::Log(error.into());
     let (old, pages) = snapshot::read_file(disk, name)?;
-    let machine = restore(&pages, old.index, one_by_one).map_err(OpenError::Malformed)?;
+    let machine = restore(&pages, old.index, run_sequentially).map_err(OpenError::Malformed)?;
     let founder = &with_old_ids_reserved(founder, &machine);
     let snapshot = Snapshot { membership: founder.founders.clone(), ..old };
     let mut writer = SnapshotWriter::new(disk, &snapshot).map_err(failed)?;
     if skipped == 0 {
-        pages.iter().try_for_each(|page| writer.page(page)).map_err(failed)?;
+        pages.iter().try_for_each(|page| writer.write_page(page)).map_err(failed)?;
     } else {
         machine.skip_revisions(skipped);
-        machine.pages(&machine.pin(), |page| writer.page(&page)).map_err(failed)?;
+        machine.write_pages(&machine.pin(), |page| writer.write_page(&page)).map_err(failed)?;
     }
     writer.finish().map_err(failed)?;
     identity::write(disk, founder).map_err(failed)?;

@@ -17,8 +17,10 @@ use knarr_base::limits::{
     SYNC_BYTES_MAX,
 };
 use knarr_base::{Disk, LogIndex, MemberId, Net, Rng};
-use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, Received, Snapshot};
-use knarr_store::{Answer, Command, Machine, Pin, Spread, Standing, StoreError, encode_command, one_by_one};
+use knarr_raft::{Change, Group, LogError, Malformed, Member, Membership, ReceivedSnapshot, Snapshot};
+use knarr_store::{
+    Command, CommandOutcome, JobRunner, Machine, Pin, Standing, StoreError, encode_command, run_sequentially,
+};
 use tracing::info;
 
 use crate::LEVEL;
@@ -34,7 +36,7 @@ pub struct Options {
     /// The highest feature level that this build supports.
     pub level: u32,
     /// Runs the jobs that unpack a snapshot's pages.
-    pub spread: Spread,
+    pub spread: JobRunner,
 }
 
 impl Default for Options {
@@ -43,7 +45,7 @@ impl Default for Options {
             raft: knarr_raft::Options::alone(),
             snapshot_log_bytes_min: SNAPSHOT_LOG_BYTES_MIN,
             level: LEVEL,
-            spread: one_by_one,
+            spread: run_sequentially,
         }
     }
 }
@@ -65,7 +67,7 @@ pub enum OpenError {
 
 /// The member must stop; opening it again restores it from its log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fatal {
+pub enum FatalError {
     /// The disk failed.
     #[error(transparent)]
     Disk(LogError),
@@ -79,8 +81,8 @@ pub enum Fatal {
 
 /// The results of [`Replica::process_ready`] for its driver.
 pub struct Output<R> {
-    /// Callers and their results. That of a read is [`Answer::Done`].
-    pub answers: Vec<(R, Result<Answer, StoreError>)>,
+    /// Callers and their results. That of a read is [`CommandOutcome::Done`].
+    pub answers: Vec<(R, Result<CommandOutcome, StoreError>)>,
     /// The number of settled commands and their bytes, which no longer count as waiting.
     pub settled: (usize, usize),
     /// Whether entries were applied.
@@ -95,7 +97,7 @@ pub struct MemberStatus {
     pub member: Member,
     pub leads: bool,
     /// Whether it has been heard from recently. Followers know this only of the leader.
-    pub heard: bool,
+    pub is_active: bool,
     /// The number of entries by which it lags behind; None if this member does not lead.
     pub lag: Option<u64>,
 }
@@ -135,7 +137,7 @@ pub struct Replica<R> {
 
 /// Restores the state from the pages of the snapshot at `index`. Errors: they are invalid or belong to another
 /// snapshot.
-pub(crate) fn restore(pages: &[Bytes], index: LogIndex, spread: Spread) -> Result<Machine, knarr_store::Malformed> {
+pub(crate) fn restore(pages: &[Bytes], index: LogIndex, spread: JobRunner) -> Result<Machine, knarr_store::Malformed> {
     let machine = Machine::restore(pages, spread)?;
     if machine.applied() == index { Ok(machine) } else { Err(knarr_store::Malformed("snapshot: index")) }
 }
@@ -171,26 +173,26 @@ impl<R> Replica<R> {
             unsynced: 0,
         };
         let opened = |fatal| match fatal {
-            Fatal::Disk(error) => OpenError::Log(error.0.into()),
-            Fatal::Malformed(error) => OpenError::Malformed(error),
-            Fatal::Newer { level, known } => OpenError::Newer { level, known },
+            FatalError::Disk(error) => OpenError::Log(error.0.into()),
+            FatalError::Malformed(error) => OpenError::Malformed(error),
+            FatalError::Newer { level, known } => OpenError::Newer { level, known },
         };
         // First apply what is known to be committed, because it determines who may vote.
-        replica.turn(&mut knarr_base::net::Nobody).map_err(opened)?;
-        if replica.group.membership().ids_of_voters() == [member] {
+        replica.run_round(&mut knarr_base::net::NullNet).map_err(opened)?;
+        if replica.group.membership().voter_ids() == [member] {
             replica.group.campaign();
-            replica.turn(&mut knarr_base::net::Nobody).map_err(opened)?;
+            replica.run_round(&mut knarr_base::net::NullNet).map_err(opened)?;
         }
         let known = replica.machine.incarnation(member);
-        let incarnation = replica.group.begin_life(known).map_err(|error| OpenError::Log(error.0.into()))?;
+        let incarnation = replica.group.begin_incarnation(known).map_err(|error| OpenError::Log(error.0.into()))?;
         replica.proposals = Proposals::new(member, incarnation);
         Ok(replica)
     }
 
     /// Ends this incarnation properly. Records what is committed, so that the next one knows it before it hears from
     /// the others.
-    pub fn close(&mut self) -> Result<(), Fatal> {
-        self.group.begin_life(0).map(|_| ()).map_err(Fatal::Disk)
+    pub fn close(&mut self) -> Result<(), FatalError> {
+        self.group.begin_incarnation(0).map(|_| ()).map_err(FatalError::Disk)
     }
 
     /// The state, for readers in other threads.
@@ -237,22 +239,22 @@ impl<R> Replica<R> {
     }
 
     /// Processes the message that offers a snapshot, together with the received snapshot.
-    pub fn receive(&mut self, message: Bytes, received: Received) -> Result<(), Malformed> {
-        self.group.receive(message, received)
+    pub fn receive_snapshot(&mut self, message: Bytes, received: ReceivedSnapshot) -> Result<(), Malformed> {
+        self.group.receive_snapshot(message, received)
     }
 
     /// Records the highest feature level that a member supports.
-    pub fn heard_level(&mut self, member: MemberId, level: u32) {
+    pub fn record_level(&mut self, member: MemberId, level: u32) {
         self.levels.insert(member, level);
     }
 
     /// A member closed its connection. If it is the leader, the others need not wait for its timeout. They start
     /// elections one after the other, so that they do not split the votes.
-    pub fn hung_up(&mut self, member: MemberId) {
+    pub fn report_disconnect(&mut self, member: MemberId) {
         if self.group.leader() != Some(member) || self.group.leads() {
             return;
         }
-        self.group.leader_lost();
+        self.group.clear_leader();
         self.schedule_campaign(1 + self.rank(member) * STAGGER_TICKS);
     }
 
@@ -268,25 +270,25 @@ impl<R> Replica<R> {
         self.campaign_at = votes.then_some(self.ticks + ticks);
     }
 
-    pub fn unreachable(&mut self, member: MemberId) {
-        self.group.unreachable(member);
+    pub fn report_unreachable(&mut self, member: MemberId) {
+        self.group.report_unreachable(member);
     }
 
     /// Reports whether a snapshot file reached a member.
-    pub fn sent(&mut self, member: MemberId, whole: bool) {
-        self.group.sent(member, whole);
+    pub fn report_snapshot(&mut self, member: MemberId, whole: bool) {
+        self.group.report_snapshot(member, whole);
     }
 
     /// Proposes a change of members; [`Replica::membership`] shows whether it has happened. False: there is no leader.
     #[must_use]
-    pub fn change(&mut self, change: &Change) -> bool {
-        self.group.change(change)
+    pub fn propose_change(&mut self, change: &Change) -> bool {
+        self.group.propose_change(change)
     }
 
     /// Hands over leadership to the voter with the longest log. False: this member does not lead, or no other member
     /// responds.
-    pub fn hand_over(&mut self) -> bool {
-        self.group.hand_over()
+    pub fn transfer_leadership(&mut self) -> bool {
+        self.group.transfer_leadership()
     }
 
     /// Advances the time by `passed` ticks: more than one if the process was paused or waited for a slow disk. All of
@@ -306,7 +308,7 @@ impl<R> Replica<R> {
             self.group.campaign();
             self.schedule_campaign(STAGGER_TICKS * self.membership().members.len() as u64);
         }
-        if self.group.leads_on() {
+        if self.group.is_established_leader() {
             self.promote();
         }
     }
@@ -314,13 +316,13 @@ impl<R> Replica<R> {
     /// Promotes a member that has caught up to a voter.
     fn promote(&mut self) {
         // A member that has no entries yet may need a long snapshot, however few entries there are.
-        let last = self.group.last().0;
+        let last = self.group.last_index().0;
         let caught_up = |lag: u64| lag <= PROMOTION_LAG_MAX && lag < last;
-        let near = |other: &MemberStatus| other.heard && other.lag.is_some_and(caught_up);
+        let near = |other: &MemberStatus| other.is_active && other.lag.is_some_and(caught_up);
         let learner = self.members().into_iter().find(|other| !other.member.voter && near(other));
         if let Some(learner) = learner {
             // Dropped while another change is in progress; the next tick repeats it.
-            let _ = self.group.change(&Change::Promote(learner.member.id));
+            let _ = self.group.propose_change(&Change::Promote(learner.member.id));
         }
     }
 
@@ -337,58 +339,63 @@ impl<R> Replica<R> {
     /// Does all pending work: sends, writes, syncs, applies.
     ///
     /// Errors: [`FatalError`]: this member must not be used any more.
-    pub fn work(&mut self, net: &mut dyn Net) -> Result<Output<R>, Fatal> {
-        let mut output = self.turn(net)?;
+    pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
+        let mut output = self.run_round(net)?;
         // This comes after the first round, because a single member has no ticks and only runs when it has proposals.
-        if self.group.leads_on()
+        if self.group.is_established_leader()
             && self.proposals.is_empty()
             && let Some(raise) = self.level_upgrade()
             && let Ok(command) = encode_command(&raise)
         {
             self.proposals.submit_own(&mut self.group, self.ticks, command);
-            let raised = self.turn(net)?;
+            let raised = self.run_round(net)?;
             output.answers.extend(raised.answers);
             output.applied |= raised.applied;
             output.gap |= raised.gap;
         }
-        let settled = self.proposals.settled(self.ticks);
+        let settled = self.proposals.take_completions(self.ticks);
         output.answers.extend(settled.answers.into_iter().map(|(reply, error)| (reply, Err(error))));
         output.settled = (settled.count, settled.bytes);
         Ok(output)
     }
 
-    fn turn(&mut self, net: &mut dyn Net) -> Result<Output<R>, Fatal> {
+    fn run_round(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
         let mut output = Output { answers: Vec::new(), settled: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
         // Applying this many bytes takes about as long as writing and reading a snapshot.
-        self.group.keep_for_absent(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
+        self.group.set_retention_bytes(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
         loop {
             if self.catching_up == CatchUp::Due && self.group.leader().is_some() && !self.group.leads() {
                 self.catching_up = CatchUp::Requested;
                 self.reads.add(self.ticks, None);
             }
             self.proposals.flush(&mut self.group);
-            self.proposals.repeat(&mut self.group, self.ticks);
+            self.proposals.resend(&mut self.group, self.ticks);
             self.reads.send_request(&mut self.group, self.ticks);
             let leader = self.group.leader();
-            let done = self.group.work(net).map_err(Fatal::Disk)?;
+            let done = self.group.process_ready(net).map_err(FatalError::Disk)?;
             if let Some((snapshot, pages, bytes)) = done.restored {
-                let newer = restore(&pages, snapshot.index, self.options.spread).map_err(Fatal::Malformed)?;
+                let newer = restore(&pages, snapshot.index, self.options.spread).map_err(FatalError::Malformed)?;
                 output.gap |= !self.machine.replace(newer);
                 self.snapshot_bytes = bytes;
                 info!(member = self.group.identity().id.0, index = snapshot.index.0, bytes, "snapshot installed");
                 self.check_level()?;
                 let id = |sequence| self.proposals.id(sequence);
-                let passed: Vec<u64> =
-                    self.proposals.waiting().filter(|sequence| self.machine.has_applied(id(*sequence))).collect();
-                let callers = passed.into_iter().filter_map(|sequence| self.proposals.applied(self.ticks, sequence));
+                let passed: Vec<u64> = self
+                    .proposals
+                    .pending_sequences()
+                    .filter(|sequence| self.machine.has_applied(id(*sequence)))
+                    .collect();
+                let callers = passed.into_iter().filter_map(|sequence| self.proposals.complete(self.ticks, sequence));
                 output.answers.extend(callers.map(|reply| (reply, Err(StoreError::OutcomeUnknown))));
             }
             for entry in done.committed {
                 output.applied = true;
-                for (id, answer) in self.machine.apply(entry.index, entry.term, entry.data).map_err(Fatal::Malformed)? {
+                for (id, answer) in
+                    self.machine.apply(entry.index, entry.term, entry.data).map_err(FatalError::Malformed)?
+                {
                     if self.proposals.is_ours(id.member, id.incarnation)
-                        && let Some(reply) = self.proposals.applied(self.ticks, id.sequence)
+                        && let Some(reply) = self.proposals.complete(self.ticks, id.sequence)
                     {
                         output.answers.push((reply, answer));
                     }
@@ -405,20 +412,20 @@ impl<R> Replica<R> {
         }
         for (reply, answer) in self.reads.take_finished(self.group.applied(), self.ticks) {
             match reply {
-                Some(reply) => output.answers.push((reply, answer.map(|()| Answer::Done))),
+                Some(reply) => output.answers.push((reply, answer.map(|()| CommandOutcome::Done))),
                 None if answer.is_ok() => self.catching_up = CatchUp::Done,
                 None => self.catching_up = CatchUp::Due,
             }
         }
-        if self.group.leads_on() {
+        if self.group.is_established_leader() {
             self.catching_up = CatchUp::Done;
         }
         Ok(output)
     }
 
-    fn check_level(&self) -> Result<(), Fatal> {
+    fn check_level(&self) -> Result<(), FatalError> {
         let (level, known) = (self.machine.level(), self.options.level);
-        if level > known { Err(Fatal::Newer { level, known }) } else { Ok(()) }
+        if level > known { Err(FatalError::Newer { level, known }) } else { Ok(()) }
     }
 
     /// Whether something depends on ticks; false for a single member.
@@ -431,15 +438,15 @@ impl<R> Replica<R> {
     #[must_use]
     pub fn standing(&self) -> Standing {
         let member = self.group.identity().id;
-        let removed = self.membership().removed(member) || self.group.lost_entry().is_some();
+        let removed = self.membership().was_removed(member) || self.group.lost_entry().is_some();
         let leader = self.group.leader().filter(|_| !removed);
         Standing {
             member,
             term: self.group.term(),
             leader,
-            leads: self.group.leads_on() && !removed,
+            leads: self.group.is_established_leader() && !removed,
             serves: leader.is_some() && self.catching_up == CatchUp::Done,
-            alone: !removed && self.group.leads_on() && self.membership().is_alone(member),
+            alone: !removed && self.group.is_established_leader() && self.membership().is_alone(member),
             level: self.machine.level(),
         }
     }
@@ -447,21 +454,21 @@ impl<R> Replica<R> {
     /// All members, as far as this one knows.
     #[must_use]
     pub fn members(&self) -> Vec<MemberStatus> {
-        let (me, leader, last) = (self.group.identity().id, self.group.leader(), self.group.last());
+        let (me, leader, last) = (self.group.identity().id, self.group.leader(), self.group.last_index());
         let status = |member: &Member| {
             let progress = self.group.progress(member.id);
             let silent = progress.and_then(|progress| progress.silent_ticks);
             let heard = member.id == me || silent.is_some_and(|ticks| ticks <= SILENT_TICKS_MAX);
             let lag = progress.filter(|_| self.group.leads()).map(|progress| last.0 - progress.matched.0.min(last.0));
-            MemberStatus { member: member.clone(), leads: leader == Some(member.id), heard, lag }
+            MemberStatus { member: member.clone(), leads: leader == Some(member.id), is_active: heard, lag }
         };
         self.membership().members.iter().map(status).collect()
     }
 
     /// Continues the log in a new segment, so that the next snapshot releases all earlier ones. Returns its number;
     /// None if the disk has no space for it.
-    pub fn roll_log(&mut self) -> Result<Option<u32>, Fatal> {
-        self.group.roll_log().map_err(Fatal::Disk)
+    pub fn roll_log(&mut self) -> Result<Option<u32>, FatalError> {
+        self.group.roll_log().map_err(FatalError::Disk)
     }
 
     /// Starts a snapshot if one is due, or `wanted`. Returns the state to read, and its metadata. There is only one at
@@ -481,9 +488,9 @@ impl<R> Replica<R> {
 
     /// The snapshot is durable, in a file of `bytes`. None: the disk has no space for it; the log continues as long as
     /// it can, and the next one is due as usual.
-    pub fn end_snapshot(&mut self, snapshot: &Snapshot, pin: Pin, bytes: Option<u64>) -> Result<(), Fatal> {
+    pub fn end_snapshot(&mut self, snapshot: &Snapshot, pin: Pin, bytes: Option<u64>) -> Result<(), FatalError> {
         self.machine.unpin(pin);
-        self.group.end_snapshot(bytes.map(|_| snapshot)).map_err(Fatal::Disk)?;
+        self.group.end_snapshot(bytes.map(|_| snapshot)).map_err(FatalError::Disk)?;
         self.writing = false;
         if let Some(bytes) = bytes {
             self.snapshot_bytes = bytes;

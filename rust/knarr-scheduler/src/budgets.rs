@@ -47,7 +47,7 @@ impl Budgets {
 
     /// Splits the pods, in order, into those whose eviction would violate a budget after all pods before them are
     /// evicted, and the others.
-    pub fn part<'p>(&self, pods: Vec<&'p Pod>) -> (Vec<&'p Pod>, Vec<&'p Pod>) {
+    pub fn partition<'p>(&self, pods: Vec<&'p Pod>) -> (Vec<&'p Pod>, Vec<&'p Pod>) {
         let mut left: BTreeMap<&(Str, Str), i64> = BTreeMap::new();
         pods.into_iter().partition(|pod| {
             let from = (pod.namespace.clone(), Str::default());

@@ -55,7 +55,7 @@ pub fn subject_of(object: &Value) -> Option<Subject> {
 }
 
 /// An object without a namespace is in the namespace default. Kinds without namespaces ignore it.
-pub fn localize(mut object: Value) -> Value {
+pub fn default_namespace(mut object: Value) -> Value {
     if object.str_at(&["metadata", "namespace"]).is_empty() {
         object.set_path(&["metadata", "namespace"], "default");
     }

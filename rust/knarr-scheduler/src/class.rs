@@ -17,7 +17,7 @@ use fixedbitset::FixedBitSet;
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins;
-use crate::plugins::default_preemption::Loss;
+use crate::plugins::default_preemption::PreemptionCost;
 use crate::pod::Demands;
 use crate::profile::Profile;
 
@@ -36,18 +36,18 @@ pub struct Class {
     pub admitted: FixedBitSet,
     /// By node: its stamp when this was computed, and the part of the score that depends on the load, or `place::FULL`.
     pub scores: Vec<(u32, i32)>,
-    pub losses: Losses,
+    pub losses: PreemptionCosts,
     version: u64,
     used: u64,
     /// Why no node was feasible.
-    pub hopeless: Verdicts,
+    pub filter_failures: FailureCache,
     /// Why nobody was evicted for a pod of some priority or a lower one.
-    pub futile: Verdicts,
+    pub preemption_failures: FailureCache,
 }
 
 /// A cached failure stays valid while this version is unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Moment {
+pub struct StateVersion {
     /// Counts changes that may make room for any pod.
     pub openings: u64,
     /// The pod's relations to others (`Rules::serial`), and the changes that concern them.
@@ -57,14 +57,14 @@ pub struct Moment {
 
 /// What preemption by a pod of the class costs on each node, as computed for one priority.
 #[derive(Debug, Default)]
-pub struct Losses {
+pub struct PreemptionCosts {
     /// The priority, and the version of the budgets.
     made_for: (i64, u64),
     /// By node: its stamp at that time.
-    by_node: Vec<(u32, Option<Loss>)>,
+    by_node: Vec<(u32, Option<PreemptionCost>)>,
 }
 
-impl Losses {
+impl PreemptionCosts {
     /// Clears the cache if the priority or the budgets have changed.
     pub fn prepare(&mut self, made_for: (i64, u64), nodes: &Nodes) {
         if self.made_for != made_for {
@@ -74,12 +74,12 @@ impl Losses {
         self.by_node.resize(nodes.width(), (0, None));
     }
 
-    pub fn get(&self, nodes: &Nodes, at: Ordinal) -> Option<Loss> {
+    pub fn get(&self, nodes: &Nodes, at: Ordinal) -> Option<PreemptionCost> {
         let (stamp, loss) = self.by_node[at.index()];
         loss.filter(|_| stamp == nodes.stamp[at.index()])
     }
 
-    pub fn put(&mut self, nodes: &Nodes, at: Ordinal, loss: Loss) {
+    pub fn put(&mut self, nodes: &Nodes, at: Ordinal, loss: PreemptionCost) {
         self.by_node[at.index()] = (nodes.stamp[at.index()], Some(loss));
     }
 }
@@ -89,16 +89,16 @@ const VERDICTS_MAX: usize = 256;
 
 /// Messages for pods that fit nowhere, so that equal pods are not examined again.
 #[derive(Debug, Default)]
-pub struct Verdicts(HashMap<u64, (Moment, i64, String)>);
+pub struct FailureCache(HashMap<u64, (StateVersion, i64, String)>);
 
-impl Verdicts {
+impl FailureCache {
     /// The message for a pod of this priority.
-    pub fn get(&self, moment: Moment, priority: i64) -> Option<&str> {
+    pub fn get(&self, moment: StateVersion, priority: i64) -> Option<&str> {
         let (at, highest, message) = self.0.get(&moment.rules)?;
         (*at == moment && priority <= *highest).then_some(message)
     }
 
-    pub fn put(&mut self, moment: Moment, priority: i64, message: &str) {
+    pub fn put(&mut self, moment: StateVersion, priority: i64, message: &str) {
         if self.0.len() >= VERDICTS_MAX {
             self.0.clear();
         }
@@ -125,11 +125,11 @@ impl Classes {
             demands: demands.clone(),
             admitted: FixedBitSet::new(),
             scores: Vec::new(),
-            losses: Losses::default(),
+            losses: PreemptionCosts::default(),
             version: u64::MAX,
             used: 0,
-            hopeless: Verdicts::default(),
-            futile: Verdicts::default(),
+            filter_failures: FailureCache::default(),
+            preemption_failures: FailureCache::default(),
         });
         class.used = self.uses;
         class.catch_up(profile, nodes);
@@ -163,19 +163,19 @@ impl Class {
         match nodes.changed_since(self.version) {
             Some(changed) => {
                 for at in changed {
-                    self.ask(profile, nodes, *at);
+                    self.filter_node(profile, nodes, *at);
                 }
             }
             None => {
                 for at in 0..nodes.width() {
-                    self.ask(profile, nodes, Ordinal(at as u32));
+                    self.filter_node(profile, nodes, Ordinal(at as u32));
                 }
             }
         }
         self.version = now;
     }
 
-    fn ask(&mut self, profile: &Profile, nodes: &Nodes, at: Ordinal) {
+    fn filter_node(&mut self, profile: &Profile, nodes: &Nodes, at: Ordinal) {
         let live = nodes.live.contains(at.index());
         self.admitted.set(at.index(), live && plugins::static_filter(profile, nodes, at, &self.demands));
     }

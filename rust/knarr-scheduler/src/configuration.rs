@@ -26,14 +26,14 @@ struct Field<'v> {
 type Problems = Vec<Problem>;
 
 impl<'v> Field<'v> {
-    fn complain(&self, problems: &mut Problems, message: impl Into<String>) {
+    fn report(&self, problems: &mut Problems, message: impl Into<String>) {
         problems.push(Problem { field: self.path.clone(), message: message.into() });
     }
 
     fn invalid(&self, problems: &mut Problems, why: &str) {
         let mut shown = Vec::new();
         knarr_value::json::write(self.value, &mut shown);
-        self.complain(problems, format!("Invalid value: {}: {why}", String::from_utf8_lossy(&shown)));
+        self.report(problems, format!("Invalid value: {}: {why}", String::from_utf8_lossy(&shown)));
     }
 
     /// The fields of an object. Those that are not known are problems.
@@ -49,7 +49,7 @@ impl<'v> Field<'v> {
             if known.contains(&name.as_str()) {
                 found.push(field);
             } else {
-                field.complain(problems, "this field is unknown, or knarr does not support it");
+                field.report(problems, "this field is unknown, or knarr does not support it");
             }
         }
         found
@@ -99,7 +99,7 @@ impl<'v> Field<'v> {
         let found = supported.iter().position(|each| *each == text);
         if found.is_none() {
             let all: Vec<String> = supported.iter().map(|each| format!("{each:?}")).collect();
-            self.complain(problems, format!("Unsupported value: {text:?}: supported values: {}", all.join(", ")));
+            self.report(problems, format!("Unsupported value: {text:?}: supported values: {}", all.join(", ")));
         }
         found
     }
@@ -172,7 +172,7 @@ fn profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
         if field.is("schedulerName") {
             profile.name = Str::from(field.text(problems));
             if profile.name.is_empty() {
-                field.complain(problems, "Required value");
+                field.report(problems, "Required value");
             }
         } else if field.is("percentageOfNodesToScore") {
             profile.nodes_percent = Some(field.number(0, 100, PERCENT, problems) as usize);
@@ -189,15 +189,19 @@ fn profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
 
 /// What an extension point affects.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Point {
+enum ExtensionPoint {
     All,
     Filter,
     Score,
 }
 
 /// Extension points in the order in which they apply: `multiPoint` first, because the others override it.
-const POINTS: [(&str, Point); 4] =
-    [("multiPoint", Point::All), ("filter", Point::Filter), ("postFilter", Point::Filter), ("score", Point::Score)];
+const POINTS: [(&str, ExtensionPoint); 4] = [
+    ("multiPoint", ExtensionPoint::All),
+    ("filter", ExtensionPoint::Filter),
+    ("postFilter", ExtensionPoint::Filter),
+    ("score", ExtensionPoint::Score),
+];
 
 /// Default plugins that cannot be disabled here.
 const FIXED: [&str; 3] = ["PrioritySort", "SchedulingGates", "DefaultBinder"];
@@ -211,13 +215,13 @@ fn plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
         for (list, enabled) in [("disabled", false), ("enabled", true)] {
             let items = lists.iter().find(|field| field.is(list)).map_or_else(Vec::new, |list| list.items(problems));
             for item in items {
-                switch(&item, point, enabled, profile, problems);
+                set_plugin(&item, point, enabled, profile, problems);
             }
         }
     }
 }
 
-fn switch(item: &Field<'_>, point: Point, enabled: bool, profile: &mut Profile, problems: &mut Problems) {
+fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &mut Profile, problems: &mut Problems) {
     let (mut name, mut weight) = ("", None);
     for field in item.fields(&["name", "weight"], problems) {
         if field.is("name") {
@@ -234,20 +238,20 @@ fn switch(item: &Field<'_>, point: Point, enabled: bool, profile: &mut Profile, 
         .collect();
     // As in kube-scheduler, a plugin that does not exist may be disabled.
     if FIXED.contains(&name) && !enabled {
-        item.complain(problems, format!("knarr cannot disable the plugin {name:?}"));
-    } else if chosen.is_empty() && enabled && !(FIXED.contains(&name) && point == Point::All) {
-        item.complain(problems, format!("{} {name:?} does not exist", interface(item)));
+        item.report(problems, format!("knarr cannot disable the plugin {name:?}"));
+    } else if chosen.is_empty() && enabled && !(FIXED.contains(&name) && point == ExtensionPoint::All) {
+        item.report(problems, format!("{} {name:?} does not exist", interface(item)));
     }
     for plugin in chosen {
         let (_, _, default) = PLUGINS[plugin as usize];
         let scores = default > 0;
-        if enabled && point == Point::Score && !scores {
-            item.complain(problems, format!("plugin {name:?} does not extend {} plugin", interface(item)));
+        if enabled && point == ExtensionPoint::Score && !scores {
+            item.report(problems, format!("plugin {name:?} does not extend {} plugin", interface(item)));
         }
-        if point != Point::Score {
+        if point != ExtensionPoint::Score {
             profile.enable(plugin, enabled);
         }
-        if point != Point::Filter && scores {
+        if point != ExtensionPoint::Filter && scores {
             profile.set_weight(plugin, if enabled { weight.unwrap_or(1) } else { 0 });
         }
     }

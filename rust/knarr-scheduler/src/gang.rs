@@ -20,7 +20,7 @@ const SECOND: u64 = 1_000_000_000;
 const PAUSE: u64 = 60 * SECOND;
 
 /// Namespace and group.
-pub type Name = (Str, Str);
+pub type GangKey = (Str, Str);
 
 #[derive(Clone, Debug, Default)]
 struct Members {
@@ -28,14 +28,14 @@ struct Members {
     /// How many of them are bound to a node.
     bound: usize,
     /// By controller.
-    runs: BTreeMap<Str, Run>,
+    runs: BTreeMap<Str, ControllerCounts>,
     /// When they give their nodes back if the gang is still incomplete.
     until: Option<Instant>,
 }
 
 /// The pods of a controller in a gang.
 #[derive(Clone, Debug, Default)]
-struct Run {
+struct ControllerCounts {
     members: usize,
     succeeded: usize,
 }
@@ -64,7 +64,7 @@ impl Members {
     }
 
     fn succeeded(&self) -> usize {
-        let counts = |(controller, run): &(&Str, &Run)| !controller.is_empty() && run.members > 0;
+        let counts = |(controller, run): &(&Str, &ControllerCounts)| !controller.is_empty() && run.members > 0;
         self.runs.iter().filter(counts).map(|(_, run)| run.succeeded).sum()
     }
 }
@@ -74,12 +74,12 @@ impl Members {
 /// anew. Failed pods do not count, because they are replaced.
 #[derive(Clone, Debug, Default)]
 pub struct Gangs {
-    by_name: BTreeMap<Name, Members>,
-    deadlines: BTreeSet<(Instant, Name)>,
+    by_name: BTreeMap<GangKey, Members>,
+    deadlines: BTreeSet<(Instant, GangKey)>,
 }
 
 /// Returns the pod's gang, unless the pod has failed or is being deleted.
-fn gang_of(pod: &Pod) -> Option<(Name, &Gang)> {
+fn gang_of(pod: &Pod) -> Option<(GangKey, &Gang)> {
     let gang = pod.gang.as_ref().filter(|_| !pod.deleting && (!pod.ended || pod.succeeded))?;
     Some(((pod.namespace.clone(), gang.group.clone()), gang))
 }
@@ -96,7 +96,7 @@ impl Gangs {
         if let (Some((name, gang)), Some(pod)) = (&joined, after) {
             self.by_name.entry(name.clone()).or_default().count(key, pod, gang, true);
             if gang.min.is_none_or(|min| self.bound(name) >= min) {
-                self.stop(name);
+                self.cancel_timeout(name);
             }
         }
         if let Some((name, _)) = left
@@ -104,29 +104,29 @@ impl Gangs {
             && members.keys.is_empty()
         {
             let forgotten = members.runs.is_empty();
-            self.stop(&name);
+            self.cancel_timeout(&name);
             if forgotten {
                 self.by_name.remove(&name);
             }
         }
     }
 
-    pub fn members(&self, name: &Name) -> Vec<Key> {
+    pub fn members(&self, name: &GangKey) -> Vec<Key> {
         self.by_name.get(name).map_or_else(Vec::new, |members| members.keys.iter().cloned().collect())
     }
 
     /// How many pods are bound to a node or have succeeded there.
-    pub fn bound(&self, name: &Name) -> usize {
+    pub fn bound(&self, name: &GangKey) -> usize {
         self.by_name.get(name).map_or(0, |members| members.bound + members.succeeded())
     }
 
     /// How many pods have succeeded, and count for the members.
-    pub fn succeeded(&self, name: &Name) -> usize {
+    pub fn succeeded(&self, name: &GangKey) -> usize {
         self.by_name.get(name).map_or(0, Members::succeeded)
     }
 
     /// Starts the timeout of an incomplete gang that holds nodes. `anew` restarts a running one.
-    pub fn start(&mut self, name: &Name, gang: &Gang, now: Instant, anew: bool) {
+    pub fn start_timeout(&mut self, name: &GangKey, gang: &Gang, now: Instant, anew: bool) {
         let Some(members) = self.by_name.get_mut(name).filter(|members| anew || members.until.is_none()) else {
             return;
         };
@@ -137,21 +137,21 @@ impl Gangs {
         self.deadlines.insert((until, name.clone()));
     }
 
-    fn stop(&mut self, name: &Name) {
+    fn cancel_timeout(&mut self, name: &GangKey) {
         if let Some(until) = self.by_name.get_mut(name).and_then(|members| members.until.take()) {
             self.deadlines.remove(&(until, name.clone()));
         }
     }
 
     /// A gang whose time is over.
-    pub fn due(&mut self, now: Instant) -> Option<Name> {
+    pub fn pop_expired(&mut self, now: Instant) -> Option<GangKey> {
         let (_, name) = self.deadlines.first().filter(|(until, _)| *until <= now)?.clone();
-        self.stop(&name);
+        self.cancel_timeout(&name);
         Some(name)
     }
 
     /// Gives the other gangs more time after one has released its nodes.
-    pub fn pause(&mut self, now: Instant) {
+    pub fn extend_deadlines(&mut self, now: Instant) {
         let later = Instant(now.0.saturating_add(PAUSE));
         while let Some((until, name)) = self.deadlines.first().filter(|(until, _)| *until < later).cloned() {
             self.deadlines.remove(&(until, name.clone()));

@@ -10,20 +10,20 @@ use hashbrown::HashSet;
 const SWEEP_MIN: usize = 1024;
 
 #[derive(Clone, Debug)]
-pub struct Shared<T> {
+pub struct Interner<T> {
     known: HashSet<Arc<T>, FixedState>,
     sweep_at: usize,
 }
 
-impl<T> Default for Shared<T> {
+impl<T> Default for Interner<T> {
     fn default() -> Self {
-        Shared { known: HashSet::default(), sweep_at: SWEEP_MIN }
+        Interner { known: HashSet::default(), sweep_at: SWEEP_MIN }
     }
 }
 
-impl<T: Eq + Hash> Shared<T> {
+impl<T: Eq + Hash> Interner<T> {
     /// The copy that is kept of this value.
-    pub fn one(&mut self, value: Arc<T>) -> Arc<T> {
+    pub fn intern(&mut self, value: Arc<T>) -> Arc<T> {
         if let Some(known) = self.known.get(&*value) {
             return known.clone();
         }
@@ -42,11 +42,11 @@ mod tests {
 
     #[test]
     fn equal_values_are_one_and_unused_ones_go() {
-        let mut shared = Shared::default();
-        let first = shared.one(Arc::new(1));
-        assert!(Arc::ptr_eq(&first, &shared.one(Arc::new(1))));
+        let mut shared = Interner::default();
+        let first = shared.intern(Arc::new(1));
+        assert!(Arc::ptr_eq(&first, &shared.intern(Arc::new(1))));
         for value in 2..SWEEP_MIN + 2 {
-            shared.one(Arc::new(value));
+            shared.intern(Arc::new(value));
         }
         assert_eq!(shared.known.len(), 2, "the one in use, and the newest");
     }

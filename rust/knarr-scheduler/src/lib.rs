@@ -48,12 +48,14 @@ mod topology;
 pub mod volumes;
 
 pub use nodes::Ordinal;
-pub use plugin_result::Opinion;
+pub use plugin_result::PluginResult;
 pub use pod::Pod;
 pub use pod::gang::{GROUP, Gang, MIN_AVAILABLE, TIMEOUT};
 pub use problem::Problem;
-pub use scheduler::{Account, Assignment, Choice, Failure, Options, Outcome, Release, Scheduler, Seen, Unschedulable};
-pub use snapshot::{Decisions, Snapshot, Twice};
+pub use scheduler::{
+    Assignment, Choice, Explanation, Failure, NodeResult, Options, Outcome, Release, Scheduler, Unschedulable,
+};
+pub use snapshot::{Decisions, DuplicatePod, Snapshot};
 
 /// Maps and sets without a random seed: the same changes give the same decisions.
 pub(crate) type HashMap<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;

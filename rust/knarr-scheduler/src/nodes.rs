@@ -109,7 +109,7 @@ impl Nodes {
         let name = object.str_at(&["metadata", "name"]);
         let (at, new) = match self.ordinal(name) {
             Some(at) => (at, false),
-            None => (self.claim(name), true),
+            None => (self.allocate_ordinal(name), true),
         };
         let i = at.index();
         let allocatable = object.path(&["status", "allocatable"]);
@@ -131,14 +131,14 @@ impl Nodes {
         if moved {
             (self.labels[i], self.taints[i], self.unschedulable[i]) = (labels, taints, unschedulable);
             self.avoided.set(i, self.taints[i].iter().any(|taint| taint.effect == "PreferNoSchedule"));
-            self.changed(at);
+            self.record_change(at);
         }
         moved || loads_changed
     }
 
     pub fn cordon(&mut self, at: Ordinal) {
         self.unschedulable[at.index()] = true;
-        self.changed(at);
+        self.record_change(at);
     }
 
     pub fn remove(&mut self, name: &str) {
@@ -153,12 +153,12 @@ impl Nodes {
         self.scalar[i].clear();
         self.images.put(i, None);
         self.holes.push(at);
-        self.changed(at);
+        self.record_change(at);
     }
 
     /// Add (`sign` 1) or subtract (-1) a pod's resources. Sums wrap, like kube-scheduler's: pods that name their node
     /// may request any amount, and exactly the same amount must be subtracted later.
-    pub fn load(&mut self, at: Ordinal, demands: &Demands, sign: i64) {
+    pub fn add_load(&mut self, at: Ordinal, demands: &Demands, sign: i64) {
         let i = at.index();
         let requests = &demands.requests;
         self.touch(i);
@@ -190,11 +190,11 @@ impl Nodes {
         self.stamp[i] = self.stamp[i].wrapping_add(1).max(1);
     }
 
-    pub fn settle(&mut self, at: Ordinal, priority: i64, key: &Key) {
+    pub fn add_pod(&mut self, at: Ordinal, priority: i64, key: &Key) {
         self.residents[at.index()].push((priority, key.clone()));
     }
 
-    pub fn leave(&mut self, at: Ordinal, key: &Key) {
+    pub fn remove_pod(&mut self, at: Ordinal, key: &Key) {
         let residents = &mut self.residents[at.index()];
         if let Some(found) = residents.iter().position(|(_, each)| each == key) {
             residents.swap_remove(found);
@@ -218,7 +218,7 @@ impl Nodes {
         self.changes.get(skip as usize..)
     }
 
-    fn changed(&mut self, at: Ordinal) {
+    fn record_change(&mut self, at: Ordinal) {
         if self.changes.len() == CHANGES_MAX {
             self.changes.drain(..CHANGES_MAX / 2);
             self.changes_before += (CHANGES_MAX / 2) as u64;
@@ -226,7 +226,7 @@ impl Nodes {
         self.changes.push(at);
     }
 
-    fn claim(&mut self, name: &str) -> Ordinal {
+    fn allocate_ordinal(&mut self, name: &str) -> Ordinal {
         let at = match self.holes.pop() {
             Some(at) => at,
             None => {

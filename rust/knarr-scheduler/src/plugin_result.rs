@@ -7,7 +7,7 @@ use crate::ordinal::Ordinal;
 
 /// One plugin's results for one pod, by node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Opinion {
+pub struct PluginResult {
     pub plugin: Str,
     /// The message for the nodes that the plugin rejects.
     pub why: Str,
@@ -18,7 +18,7 @@ pub struct Opinion {
     pub weight: i64,
 }
 
-impl Opinion {
+impl PluginResult {
     pub fn admits(&self, at: Ordinal) -> bool {
         self.admitted.as_ref().is_none_or(|admitted| admitted.contains(at.index()))
     }

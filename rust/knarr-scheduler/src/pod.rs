@@ -13,11 +13,11 @@ use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value};
 
 use crate::HashSet;
-use crate::plugin_result::Opinion;
-use affinity::Carried;
+use crate::plugin_result::PluginResult;
+use affinity::AffinityTerm;
 use disks::{Disk, disks};
 use gang::Gang;
-use spread::{Among, Constraint};
+use spread::{Constraint, NodeFilter};
 
 pub type FamilyId = usize;
 
@@ -39,7 +39,7 @@ pub struct Demands {
     pub ports: Vec<HostPort>,
     /// The nodes that can reach its bound volumes. Known only when the pod is scheduled, because it does not depend on the
     /// pod alone.
-    pub volumes: Vec<Reach>,
+    pub volumes: Vec<VolumeAffinity>,
     /// Disks that it mounts without a claim.
     pub disks: Vec<Disk>,
     /// The zones and regions of its volumes: (label, values). Known when the pod is scheduled, too.
@@ -50,7 +50,7 @@ pub struct Demands {
 
 /// The nodes that can access the volume of a bound claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Reach {
+pub enum VolumeAffinity {
     /// Those that match a term.
     Terms(Vec<Term>),
     /// None, because the volume does not exist.
@@ -59,11 +59,11 @@ pub enum Reach {
 
 /// The part of a pod's spec that is about other pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Ties {
-    pub terms: Vec<Carried>,
+pub struct InterPodSpec {
+    pub terms: Vec<AffinityTerm>,
     pub spread: Vec<Constraint>,
     /// The nodes that the pod selects, for constraints that it has by default.
-    pub among: Among,
+    pub among: NodeFilter,
     /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
     pub owner: Option<(Str, Str)>,
 }
@@ -106,7 +106,7 @@ pub struct Pod {
     /// The claims of its volumes, each of them once.
     pub claims: Vec<PodClaim>,
     pub demands: Arc<Demands>,
-    pub ties: Arc<Ties>,
+    pub ties: Arc<InterPodSpec>,
     /// The images of all its containers, with a tag.
     pub images: Arc<Vec<Str>>,
     /// The pods that get nodes together with it.
@@ -114,7 +114,7 @@ pub struct Pod {
     /// A DaemonSet controls it.
     pub of_daemon_set: bool,
     /// The results of external plugins.
-    pub opinions: Option<Arc<[Opinion]>>,
+    pub opinions: Option<Arc<[PluginResult]>>,
     /// The pods that have the same relations to others. The scheduler sets it.
     pub family: FamilyId,
 }
@@ -178,16 +178,16 @@ pub(crate) fn controller(object: &Value) -> Option<&Value> {
     owners.iter().find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true))
 }
 
-fn ties(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> Ties {
+fn ties(object: &Value, spec: &Value, labels: &[(Str, Str)]) -> InterPodSpec {
     let spreads = |owner: &&Value| {
         let kind = (owner.str_at(&["apiVersion"]), owner.str_at(&["kind"]));
         matches!(kind, ("v1", "ReplicationController") | ("apps/v1", "ReplicaSet" | "StatefulSet"))
     };
     let owner = controller(object).filter(spreads);
-    Ties {
+    InterPodSpec {
         terms: affinity::terms(spec, object.str_at(&["metadata", "namespace"])),
         spread: spread::constraints(spec, labels),
-        among: Among { selected: spread::selected(spec), ..Among::default() },
+        among: NodeFilter { selected: spread::selected(spec), ..NodeFilter::default() },
         owner: owner.map(|owner| (Str::from(owner.str_at(&["kind"])), Str::from(owner.str_at(&["name"])))),
     }
 }
@@ -219,13 +219,13 @@ fn demands(spec: &Value) -> Demands {
         .map(|a| list(a, "preferredDuringSchedulingIgnoredDuringExecution"))
         .unwrap_or_default()
         .iter()
-        .filter_map(|each| Some((each.get("weight")?.as_i64()?, Term::of(each.get("preference")?))))
+        .filter_map(|each| Some((each.get("weight")?.as_i64()?, Term::from_value(each.get("preference")?))))
         .collect();
     Demands {
         requests: pod_requests(spec, (0, 0)),
         nonzero: (nonzero.milli_cpu, nonzero.memory),
         // The node name is left out, so that pods on different nodes share a class.
-        placement: Placement { node_name: Str::default(), ..Placement::of(spec) },
+        placement: Placement { node_name: Str::default(), ..Placement::from_spec(spec) },
         preferred,
         ports: host_ports(spec),
         volumes: Vec::new(),

@@ -20,13 +20,13 @@ impl Display for Problem {
 }
 
 /// The first problem of a Pod object, if it has one.
-pub fn of_pod(pod: &Value) -> Option<Problem> {
+pub fn validate_pod(pod: &Value) -> Option<Problem> {
     let spec = pod.get("spec")?;
     let containers = ["initContainers", "containers"].into_iter().find_map(|field| {
         let mut all = list(spec, field).iter().enumerate();
-        all.find_map(|(index, container)| of_requests(container, &format_args!("spec.{field}[{index}]")))
+        all.find_map(|(index, container)| validate_requests(container, &format_args!("spec.{field}[{index}]")))
     });
-    containers.or_else(|| of_requests(spec, &"spec")).or_else(|| {
+    containers.or_else(|| validate_requests(spec, &"spec")).or_else(|| {
         let mut all = list(spec, "topologySpreadConstraints").iter().enumerate();
         all.find_map(|(index, constraint)| {
             let skew = constraint.get("maxSkew").and_then(Value::as_i64).unwrap_or(0);
@@ -37,7 +37,7 @@ pub fn of_pod(pod: &Value) -> Option<Problem> {
 }
 
 /// path: of the container, or of the pod's spec.
-fn of_requests(holder: &Value, path: &dyn Display) -> Option<Problem> {
+fn validate_requests(holder: &Value, path: &dyn Display) -> Option<Problem> {
     let requests = holder.path(&["resources", "requests"])?.as_map()?;
     requests.iter().find_map(|(name, value)| {
         let why = match value {

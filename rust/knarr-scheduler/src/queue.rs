@@ -47,7 +47,7 @@ enum State {
 }
 
 #[derive(Clone, Debug)]
-struct Waiting {
+struct QueuedPod {
     uid: Str,
     priority: i64,
     sequence: u64,
@@ -59,7 +59,7 @@ struct Waiting {
 /// The waiting pods, and what they wait for.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
-    waiting: HashMap<Key, Waiting>,
+    waiting: HashMap<Key, QueuedPod>,
     active: BTreeMap<Position, Key>,
     backing_off: BTreeSet<(Instant, Key)>,
     parked: BTreeSet<(Instant, Key)>,
@@ -157,7 +157,7 @@ impl Queue {
         let state = State::Parked { since: now };
         self.parked.insert((now, key.clone()));
         let waiting =
-            Waiting { uid: uid.clone(), priority, sequence: self.sequence, attempts: 1, failed_at: now, state };
+            QueuedPod { uid: uid.clone(), priority, sequence: self.sequence, attempts: 1, failed_at: now, state };
         self.waiting.insert(key.clone(), waiting);
         self.release(key);
     }
@@ -208,7 +208,7 @@ impl Queue {
         due.sort_unstable_by_key(|(_, waiting)| waiting.sequence);
         for (key, waiting) in due {
             let position = self.activate(&key, waiting.priority, waiting.sequence);
-            self.waiting.insert(key, Waiting { state: State::Active(position), ..waiting });
+            self.waiting.insert(key, QueuedPod { state: State::Active(position), ..waiting });
         }
     }
 
@@ -242,7 +242,7 @@ impl Queue {
 
     fn insert_active(&mut self, key: Key, uid: Str, priority: i64, sequence: u64, attempts: u32) {
         let state = State::Active(self.activate(&key, priority, sequence));
-        self.waiting.insert(key, Waiting { uid, priority, sequence, attempts, failed_at: Instant(0), state });
+        self.waiting.insert(key, QueuedPod { uid, priority, sequence, attempts, failed_at: Instant(0), state });
     }
 }
 

@@ -22,9 +22,9 @@ pub enum Reason {
     VolumeZone,
     NoTopology,
     Skewed,
-    NotNear,
-    NotApart,
-    Unwelcome,
+    PodAffinity,
+    PodAntiAffinity,
+    ExistingAntiAffinity,
     Devices,
     /// The message of an external plugin.
     Other(Str),
@@ -53,9 +53,9 @@ impl std::fmt::Display for Reason {
             Reason::VolumeZone => "node(s) had no available volume zone",
             Reason::NoTopology => "node(s) didn't match pod topology spread constraints (missing required label)",
             Reason::Skewed => "node(s) didn't match pod topology spread constraints",
-            Reason::NotNear => "node(s) didn't match pod affinity rules",
-            Reason::NotApart => "node(s) didn't match pod anti-affinity rules",
-            Reason::Unwelcome => "node(s) didn't satisfy existing pods anti-affinity rules",
+            Reason::PodAffinity => "node(s) didn't match pod affinity rules",
+            Reason::PodAntiAffinity => "node(s) didn't match pod anti-affinity rules",
+            Reason::ExistingAntiAffinity => "node(s) didn't satisfy existing pods anti-affinity rules",
             Reason::Devices => "cannot allocate all claims",
             Reason::Other(why) => why.as_str(),
         })
@@ -66,7 +66,8 @@ impl Reason {
     /// Whether the node may become suitable if pods there are evicted.
     pub fn is_resolvable(&self) -> bool {
         use Reason::{
-            ClaimInUse, DiskInUse, Insufficient, NotApart, Ports, Skewed, TooManyPods, TooManyVolumes, Unwelcome,
+            ClaimInUse, DiskInUse, ExistingAntiAffinity, Insufficient, PodAntiAffinity, Ports, Skewed, TooManyPods,
+            TooManyVolumes,
         };
         matches!(
             self,
@@ -77,8 +78,8 @@ impl Reason {
                 | ClaimInUse
                 | TooManyVolumes
                 | Skewed
-                | NotApart
-                | Unwelcome
+                | PodAntiAffinity
+                | ExistingAntiAffinity
         )
     }
 }

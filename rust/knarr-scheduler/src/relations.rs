@@ -20,9 +20,9 @@ use std::sync::Arc;
 use knarr_value::{LabelSelector, Str};
 
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::affinity::{Carried, Role, Who};
-use crate::pod::spread::Among;
-use crate::pod::{FamilyId, Pod, Ties};
+use crate::pod::affinity::{AffinityTerm, PodSelector, Role};
+use crate::pod::spread::NodeFilter;
+use crate::pod::{FamilyId, InterPodSpec, Pod};
 use crate::profile::Profile;
 use crate::queue::Key;
 use crate::tally::{Skew, Tally};
@@ -39,11 +39,11 @@ const TALLIES_MIN: usize = 1024;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Pods {
     /// The pods that match all of these selectors.
-    Selected(Arc<[Who]>),
+    Selected(Arc<[PodSelector]>),
     /// Those of a namespace that the selector matches. Pods that are being deleted do not count.
     Living(Str, LabelSelector),
     /// Those with this term in their spec.
-    Having(Carried),
+    Having(AffinityTerm),
 }
 
 /// What a tally counts, and where.
@@ -53,24 +53,24 @@ pub struct Definition {
     pub topology: Str,
     /// Each node with the topology's label is a domain.
     pub by_node: bool,
-    pub among: Among,
+    pub among: NodeFilter,
     pub skew: Option<Skew>,
 }
 
 impl Definition {
     /// Pods with this term, by the term's topology.
-    pub fn having(term: Carried) -> Self {
+    pub fn having(term: AffinityTerm) -> Self {
         Definition::by(term.topology.clone(), Pods::Having(term))
     }
 
     pub fn by(topology: Str, pods: Pods) -> Self {
-        Definition { pods, topology, by_node: false, among: Among::default(), skew: None }
+        Definition { pods, topology, by_node: false, among: NodeFilter::default(), skew: None }
     }
 }
 
 /// A soft constraint as part of a family's preferences.
 #[derive(Debug)]
-pub struct Even {
+pub struct SoftConstraint {
     pub tally: TallyId,
     pub max_skew: i64,
     pub by_node: bool,
@@ -82,20 +82,20 @@ pub struct Rules {
     /// Different for all rules that were ever made; 0 if there are none.
     pub serial: u64,
     /// The node's domain must contain matching pods.
-    pub near: Vec<TallyId>,
+    pub affinity: Vec<TallyId>,
     /// The pod matches its own terms, so it may go to any labelled node if no other pod matches.
     pub first: bool,
     /// There must be no pods that the pod's own terms exclude.
-    pub apart: Vec<TallyId>,
+    pub anti_affinity: Vec<TallyId>,
     /// There must be no pods whose terms exclude this one.
-    pub unwelcome: Vec<TallyId>,
+    pub existing_anti_affinity: Vec<TallyId>,
     /// The domain must not have too many pods already.
     pub spread: Vec<TallyId>,
 }
 
 impl Rules {
     fn tallies(&self) -> impl Iterator<Item = TallyId> {
-        self.near.iter().chain(&self.apart).chain(&self.unwelcome).chain(&self.spread).copied()
+        self.affinity.iter().chain(&self.anti_affinity).chain(&self.existing_anti_affinity).chain(&self.spread).copied()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -123,13 +123,13 @@ impl Pods {
 pub struct Preferences {
     /// Each pod in the domain counts this much.
     pub weighted: Vec<(i64, TallyId)>,
-    pub even: Vec<Even>,
+    pub even: Vec<SoftConstraint>,
     /// Nodes without one of the topology labels are not scored.
     pub all_labels: bool,
 }
 
 /// When rules were made, and for which profile.
-type Made = (Moment, Arc<Profile>);
+type CacheKey = (RulesVersion, Arc<Profile>);
 
 #[derive(Clone, Debug)]
 struct Family {
@@ -137,14 +137,14 @@ struct Family {
     /// By node: pods that stay, pods that are being deleted.
     places: HashMap<u32, [u32; 2]>,
     feeds: Vec<TallyId>,
-    rules: Option<(Made, Arc<Rules>)>,
-    preferences: Option<(Made, Arc<Preferences>)>,
+    rules: Option<(CacheKey, Arc<Rules>)>,
+    preferences: Option<(CacheKey, Arc<Preferences>)>,
     members: usize,
 }
 
 /// Rules for a family stay valid while this is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Moment {
+struct RulesVersion {
     version: u64,
     /// The last changes of the Services in the family's namespace, and of its pods' owner. Other owners come and go all the
     /// time.
@@ -157,17 +157,17 @@ struct Moment {
 pub struct Identity {
     pub namespace: Str,
     pub labels: Arc<Labels>,
-    pub ties: Arc<Ties>,
+    pub ties: Arc<InterPodSpec>,
 }
 
 /// The families, tallies and terms of one namespace, or those that concern several.
 #[derive(Clone, Debug, Default)]
-struct Space {
+struct NamespaceState {
     labels: Labels,
     families: HashSet<FamilyId>,
     tallies: Vec<TallyId>,
     /// The terms of pods that exclude or prefer pods here, and the number of families with them.
-    carried: HashMap<Carried, usize>,
+    carried: HashMap<AffinityTerm, usize>,
     /// Selectors of Services and of the controllers of pods, by kind and name, and the number of their last change.
     selectors: HashMap<Str, HashMap<Str, (u64, LabelSelector)>>,
     /// The last change of a Service.
@@ -176,7 +176,7 @@ struct Space {
 
 /// A tally, and the families that it counts.
 #[derive(Clone, Debug)]
-struct Counted {
+struct TallyEntry {
     tally: Tally,
     definition: Arc<Definition>,
     families: HashSet<FamilyId>,
@@ -188,10 +188,10 @@ pub struct Relations {
     families: Vec<Family>,
     free: Vec<FamilyId>,
     by_identity: HashMap<Arc<Identity>, FamilyId>,
-    spaces: HashMap<Str, Space>,
+    spaces: HashMap<Str, NamespaceState>,
     /// What concerns several namespaces.
-    anywhere: Space,
-    tallies: Vec<Counted>,
+    anywhere: NamespaceState,
+    tallies: Vec<TallyEntry>,
     by_definition: HashMap<Arc<Definition>, TallyId>,
     columns: Vec<Column>,
     /// Counts changes after which rules must be made again.
@@ -203,7 +203,7 @@ pub struct Relations {
     /// Pods that failed, for which a newly counted pod may make a difference.
     pub woken: Vec<Key>,
     /// Pods are moved only to see what would happen.
-    pub trying: bool,
+    pub is_simulating: bool,
 }
 
 impl Relations {
@@ -243,7 +243,7 @@ impl Relations {
     }
 
     /// Removes a pod from its family, and drops the family if it is empty.
-    pub fn part(&mut self, id: FamilyId) {
+    pub fn leave(&mut self, id: FamilyId) {
         self.families[id].members -= 1;
         if self.families[id].members > 0 {
             return;
@@ -274,7 +274,7 @@ impl Relations {
     /// A pod came to a node (`sign` 1) or left it (-1).
     pub fn count(&mut self, nodes: &Nodes, id: FamilyId, at: Ordinal, deleting: bool, sign: i64) {
         let family = &mut self.families[id];
-        if !self.trying {
+        if !self.is_simulating {
             let place = family.places.entry(at.0).or_default();
             let count = &mut place[usize::from(deleting)];
             *count = count.saturating_add_signed(sign as i32);
@@ -290,7 +290,7 @@ impl Relations {
             if tally.is_current(nodes) {
                 tally.add(&self.columns[tally.column], at.index(), sign);
             }
-            if !self.trying {
+            if !self.is_simulating {
                 tally.changes += 1;
                 if sign > 0 && !tally.waiting.is_empty() {
                     self.woken.extend(tally.waiting.drain());
@@ -299,12 +299,12 @@ impl Relations {
         }
     }
 
-    fn moment(&self, id: FamilyId) -> Moment {
+    fn rules_version(&self, id: FamilyId) -> RulesVersion {
         let pod = &self.families[id].pod;
         let space = self.spaces.get(&pod.namespace);
         let owner = pod.ties.owner.as_ref().and_then(|(kind, name)| space?.selectors.get(kind)?.get(name));
         let services = space.map_or(0, |space| space.services);
-        Moment { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
+        RulesVersion { version: self.version, services, owner: owner.map_or(0, |(changed, _)| *changed) }
     }
 
     pub fn tally(&self, id: TallyId) -> (&Tally, &Column) {
@@ -326,11 +326,11 @@ impl Relations {
         let id = self.tallies.len();
         let tally = Tally::new(column, among, skew, matches!(pods, Pods::Living(..)));
         let definition = Arc::new(definition);
-        self.tallies.push(Counted { tally, definition: definition.clone(), families: HashSet::default() });
+        self.tallies.push(TallyEntry { tally, definition: definition.clone(), families: HashSet::default() });
         self.by_definition.insert(definition, id);
         let namespace = match &pods {
             Pods::Living(namespace, _) => Some(namespace),
-            Pods::Selected(who) => who.iter().find_map(Who::only_namespace),
+            Pods::Selected(who) => who.iter().find_map(PodSelector::only_namespace),
             Pods::Having(_) => None,
         };
         if !matches!(pods, Pods::Having(_)) {
@@ -355,13 +355,13 @@ impl Relations {
     }
 
     /// The tallies for terms of other pods that match this one: (role, tally).
-    pub fn of_others(&mut self, pod: &Identity, roles: fn(Role) -> bool) -> Vec<(Role, TallyId)> {
+    pub fn matching_terms(&mut self, pod: &Identity, roles: fn(Role) -> bool) -> Vec<(Role, TallyId)> {
         let space = self.spaces.get(&pod.namespace);
         let labels = space.map_or(&[][..], |space| &space.labels[..]);
         let here = space.into_iter().flat_map(|space| space.carried.keys());
         let all = here.chain(self.anywhere.carried.keys());
         let matching = all.filter(|term| roles(term.role) && term.who.selects(&pod.namespace, labels, &pod.labels));
-        let matching: Vec<Carried> = matching.cloned().collect();
+        let matching: Vec<AffinityTerm> = matching.cloned().collect();
         matching.into_iter().map(|term| (term.role, self.tally_of(Definition::having(term)))).collect()
     }
 
@@ -415,12 +415,12 @@ impl Relations {
 
     /// Wake this pod when a pod is counted that may help it.
     pub fn await_change(&mut self, rules: &Rules, key: &Key) {
-        for tally in rules.near.iter().chain(&rules.spread) {
+        for tally in rules.affinity.iter().chain(&rules.spread) {
             self.tallies[*tally].tally.waiting.insert(key.clone());
         }
     }
 
-    fn space(&mut self, namespace: Option<&Str>) -> &mut Space {
+    fn space(&mut self, namespace: Option<&Str>) -> &mut NamespaceState {
         match namespace {
             Some(namespace) => self.spaces.entry(namespace.clone()).or_default(),
             None => &mut self.anywhere,
@@ -428,7 +428,7 @@ impl Relations {
     }
 
     fn refresh(&mut self, nodes: &Nodes, id: TallyId) {
-        let Counted { tally, families, .. } = &mut self.tallies[id];
+        let TallyEntry { tally, families, .. } = &mut self.tallies[id];
         if tally.is_current(nodes) {
             return;
         }

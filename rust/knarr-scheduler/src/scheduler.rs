@@ -18,17 +18,17 @@ use crate::HashMap;
 use crate::budgets::Budgets;
 use crate::class::Classes;
 use crate::gang::Gangs;
-use crate::interner::Shared;
+use crate::interner::Interner;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, LIST_MAX, Pod, Ties};
+use crate::pod::{Demands, InterPodSpec, LIST_MAX, Pod};
 use crate::profile::{Plugin, Profile};
 use crate::queue::{Key, Queue};
 use crate::state::{Request, State};
 use crate::volumes::{Reservation, Volumes};
 use claims::Binding;
-pub use explanation::{Account, Seen};
+pub use explanation::{Explanation, NodeResult};
 use place::Scratch;
-use preempt::{Nomination, Room};
+use preempt::{Nomination, PreemptionResult};
 
 /// How to schedule.
 #[derive(Clone, Debug)]
@@ -104,10 +104,10 @@ pub struct Scheduler {
     state: State,
     pub(crate) queue: Queue,
     pods: HashMap<Key, Entry>,
-    demands: Shared<Demands>,
-    labels: Shared<Vec<(Str, Str)>>,
-    ties: Shared<Ties>,
-    images: Shared<Vec<Str>>,
+    demands: Interner<Demands>,
+    labels: Interner<Vec<(Str, Str)>>,
+    ties: Interner<InterPodSpec>,
+    images: Interner<Vec<Str>>,
     budgets: Budgets,
     /// Pods without a node, for which resources are reserved on one.
     nominated: BTreeMap<Key, Nomination>,
@@ -132,7 +132,7 @@ pub struct Scheduler {
     scratch: Scratch,
     /// A pod whose decision must be explained, and the explanation.
     watched: Option<Key>,
-    account: Option<Account>,
+    account: Option<Explanation>,
 }
 
 /// A pod, and the node that it is bound to or was assigned to. Its resources are counted there while the node is known.
@@ -150,10 +150,10 @@ impl Scheduler {
             state: State::default(),
             queue: Queue::default(),
             pods: HashMap::default(),
-            demands: Shared::default(),
-            labels: Shared::default(),
-            ties: Shared::default(),
-            images: Shared::default(),
+            demands: Interner::default(),
+            labels: Interner::default(),
+            ties: Interner::default(),
+            images: Interner::default(),
             budgets: Budgets::default(),
             nominated: BTreeMap::new(),
             ranks: BTreeSet::new(),
@@ -205,7 +205,7 @@ impl Scheduler {
                 self.reserve_again(name);
             }
             self.claims_changed = true;
-            self.opened();
+            self.release_parked();
         }
     }
 
@@ -218,7 +218,7 @@ impl Scheduler {
             self.absent.entry(name.into()).or_default().insert(key);
         }
         for nomination in self.nominated.values_mut().filter(|each| each.at == Some(at)) {
-            self.state.nodes.load(at, &nomination.pod.demands, -1);
+            self.state.nodes.add_load(at, &nomination.pod.demands, -1);
             nomination.at = None;
         }
         self.state.nodes.remove(name);
@@ -230,7 +230,7 @@ impl Scheduler {
     pub fn change_volumes(&mut self, change: impl FnOnce(&mut Volumes)) {
         change(&mut self.state.volumes);
         self.claims_changed = true;
-        self.opened();
+        self.release_parked();
     }
 
     /// A PodDisruptionBudget in its current state; None: it was deleted.
@@ -263,10 +263,10 @@ impl Scheduler {
 
     /// The same for a pod that was read already.
     pub fn put(&mut self, mut pod: Pod) {
-        pod.demands = self.demands.one(pod.demands);
-        pod.labels = self.labels.one(pod.labels);
-        pod.ties = self.ties.one(pod.ties);
-        pod.images = self.images.one(pod.images);
+        pod.demands = self.demands.intern(pod.demands);
+        pod.labels = self.labels.intern(pod.labels);
+        pod.ties = self.ties.intern(pod.ties);
+        pod.images = self.images.intern(pod.images);
         pod.family = self.state.relations.join(&pod);
         let key = key_of(&pod.namespace, &pod.name);
         let before = self.pods.remove(&key);
@@ -291,18 +291,18 @@ impl Scheduler {
         };
         if changed || left != node || !before.as_ref().is_some_and(alike) {
             if let (Some(node), Some(before)) = (&left, &before) {
-                self.uncount(node, &key, &before.pod);
+                self.remove_from_node(node, &key, &before.pod);
             }
             if let Some(node) = &node {
-                self.count(node, &key, &pod);
+                self.add_to_node(node, &key, &pod);
             }
             if left.is_some() && (changed || left != node) {
-                self.opened();
+                self.release_parked();
             }
         }
         self.gangs.change(&key, before.as_ref().map(|before| &*before.pod), Some(&pod));
         if let Some(before) = before {
-            self.state.relations.part(before.pod.family);
+            self.state.relations.leave(before.pod.family);
         }
         let waits = pod.node.is_empty()
             && node.is_none()
@@ -319,7 +319,7 @@ impl Scheduler {
             self.cancel_binding(&key);
         }
         let pod = Arc::new(pod);
-        self.note_nomination(&key, &pod, waits, nominated_before);
+        self.sync_nomination(&key, &pod, waits, nominated_before);
         self.pods.insert(key, Entry { pod, placed_on: node });
         self.wake();
     }
@@ -330,12 +330,12 @@ impl Scheduler {
         self.cancel_binding(&key);
         let Some(entry) = self.pods.remove(&key) else { return };
         self.gangs.change(&key, Some(&entry.pod), None);
-        self.deny(&key);
+        self.clear_nomination(&key);
         if let Some(node) = &entry.placed_on {
-            self.uncount(node, &key, &entry.pod);
-            self.opened();
+            self.remove_from_node(node, &key, &entry.pod);
+            self.release_parked();
         }
-        self.state.relations.part(entry.pod.family);
+        self.state.relations.leave(entry.pod.family);
     }
 
     /// The binding of an assignment was refused. Release its resources and try again later.
@@ -348,30 +348,30 @@ impl Scheduler {
         }
         let pod = entry.pod.clone();
         let node = entry.placed_on.clone();
-        self.give_back(&key, now);
+        self.requeue(&key, now);
         if let Some(together) = binding.and_then(|binding| binding.together) {
-            self.part(&together, now);
+            self.requeue_gang(&together, now);
         } else if let Some(node) = node.filter(|_| pod.gang.is_some()) {
             self.reserve(&key, node, pod); // others of its gang may be bound already
         }
     }
 
     /// A pod loses its node before it was bound there, and is tried again after a back-off.
-    fn give_back(&mut self, key: &Key, now: Instant) {
+    fn requeue(&mut self, key: &Key, now: Instant) {
         self.cancel_binding(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
         let pod = entry.pod.clone();
         let placed_on = entry.placed_on.take();
         if let Some(node) = placed_on {
-            self.uncount(&node, key, &pod);
-            self.opened();
+            self.remove_from_node(&node, key, &pod);
+            self.release_parked();
         }
         self.queue.put_back(key, &pod.uid, pod.priority, now);
     }
 
     /// A decision could not be carried out: try all pods without a node again.
-    pub fn reconsider(&mut self) {
-        self.opened();
+    pub fn retry_unschedulable(&mut self) {
+        self.release_parked();
     }
 
     /// Try up to `limit` waiting pods, in order.
@@ -387,7 +387,7 @@ impl Scheduler {
         searched: &mut dyn FnMut(&Str, &[Outcome]),
     ) -> Vec<Outcome> {
         self.wake_for_capacity();
-        let mut outcomes = self.bound_claims(now);
+        let mut outcomes = self.poll_bindings(now);
         let released = self.release_gangs(now);
         if !released.is_empty() {
             outcomes.extend(released);
@@ -411,38 +411,38 @@ impl Scheduler {
             }
             self.state.profile = self.profiles[profile].0.clone();
             let own = self.release(&key);
-            let lower = self.lower(pod.priority);
+            let lower = self.nominations_below(pod.priority);
             self.load_reserved(&lower, -1);
             let first = own.as_ref().and_then(|own| own.at);
             let plain = own.is_none() && lower.is_empty();
             let placed = match self.request_of(&pod) {
                 Ok(request) => {
-                    let plain = plain && !request.is_special();
+                    let plain = plain && !request.has_own_constraints();
                     let found = self.place(&request, pod.priority, first, plain);
                     if self.watched.as_ref() == Some(&key) {
-                        self.give_account(&request, &found);
+                        self.record_explanation(&request, &found);
                     }
                     match found {
                         Ok(at) => Ok((at, self.reserve_volumes(&request.unbound, at))),
                         Err(message) => {
                             self.state.relations.await_change(&request.rules, &key);
-                            Err(self.make_room(own.as_ref(), &pod, Some(&request), message, plain))
+                            Err(self.preempt(own.as_ref(), &pod, Some(&request), message, plain))
                         }
                     }
                 }
-                Err(message) => Err(self.make_room(own.as_ref(), &pod, None, message, false)),
+                Err(message) => Err(self.preempt(own.as_ref(), &pod, None, message, false)),
             };
             self.load_reserved(&lower, 1);
             match placed {
                 Ok((at, reservations)) => {
-                    self.settle(&key, &pod, at);
+                    self.assume(&key, &pod, at);
                     self.wake();
                     outcomes.push(self.assign(key, &pod, at, reservations, None, now));
                 }
-                Err(Room { message, nominated, victims }) => {
+                Err(PreemptionResult { message, nominated, victims }) => {
                     self.queue.park(&key, now);
                     match nominated.clone().or(own.map(|own| own.node)) {
-                        Some(node) if node.is_empty() => self.opened(), // what was reserved for it is free
+                        Some(node) if node.is_empty() => self.release_parked(), // what was reserved for it is free
                         Some(node) => self.reserve(&key, node, pod.clone()),
                         None => {}
                     }
@@ -457,9 +457,9 @@ impl Scheduler {
     }
 
     /// Counts a pod on its node.
-    fn settle(&mut self, key: &Key, pod: &Pod, at: Ordinal) {
+    fn assume(&mut self, key: &Key, pod: &Pod, at: Ordinal) {
         self.state.load(at, pod, 1);
-        self.state.nodes.settle(at, pod.priority, key);
+        self.state.nodes.add_pod(at, pod.priority, key);
         if let Some(entry) = self.pods.get_mut(key) {
             entry.placed_on = Some(self.state.nodes.name[at.index()].clone());
         }
@@ -498,19 +498,19 @@ impl Scheduler {
         Ok(request)
     }
 
-    fn count(&mut self, node: &Str, key: &Key, pod: &Pod) {
+    fn add_to_node(&mut self, node: &Str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.load(at, pod, 1);
-            self.state.nodes.settle(at, pod.priority, key);
+            self.state.nodes.add_pod(at, pod.priority, key);
         } else {
             self.absent.entry(node.clone()).or_default().insert(key.clone());
         }
     }
 
-    fn uncount(&mut self, node: &str, key: &Key, pod: &Pod) {
+    fn remove_from_node(&mut self, node: &str, key: &Key, pod: &Pod) {
         if let Some(at) = self.state.nodes.ordinal(node) {
             self.state.load(at, pod, -1);
-            self.state.nodes.leave(at, key);
+            self.state.nodes.remove_pod(at, key);
         } else if let Some(keys) = self.absent.get_mut(node) {
             keys.remove(key);
             if keys.is_empty() {
@@ -523,12 +523,12 @@ impl Scheduler {
     fn count_absent(&mut self, name: &str) {
         for key in self.absent.remove(name).unwrap_or_default() {
             if let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) {
-                self.count(&name.into(), &key, &pod);
+                self.add_to_node(&name.into(), &key, &pod);
             }
         }
     }
 
-    fn opened(&mut self) {
+    fn release_parked(&mut self) {
         self.openings += 1;
         self.queue.release_parked();
     }

@@ -16,7 +16,7 @@ use knarr_value::{Str, Value};
 
 use crate::changes::{Subject, subject_of};
 use crate::pod::Pod;
-use crate::scheduler::{Account, Assignment, Choice, Options, Outcome, Release, Scheduler};
+use crate::scheduler::{Assignment, Choice, Explanation, Options, Outcome, Release, Scheduler};
 use crate::{HashMap, HashSet};
 
 /// Virtual time between two attempts: the longest back-off of a pod.
@@ -46,12 +46,12 @@ pub struct Decisions {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Twice {
+pub struct DuplicatePod {
     pub namespace: Str,
     pub name: Str,
 }
 
-impl Display for Twice {
+impl Display for DuplicatePod {
     fn fmt(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
         write!(f, "there are two pods named {}/{}", self.namespace, self.name)
     }
@@ -92,10 +92,10 @@ impl Snapshot {
     /// longer be explained.
     pub fn put(&mut self, object: &Value) {
         let Some(subject) = subject_of(object) else { return };
-        self.forget();
+        self.clear_history();
         if subject == Subject::Pod {
-            let pod = self.adopt(Pod::of(object));
-            self.unlist(&pod.namespace, &pod.name);
+            let pod = self.default_scheduler_name(Pod::of(object));
+            self.remove_waiting(&pod.namespace, &pod.name);
             if pod.node.is_empty() && !pod.ended {
                 self.scheduler.remove_pod(&pod.namespace, &pod.name);
                 self.waiting.push(pod);
@@ -113,7 +113,7 @@ impl Snapshot {
     pub fn drain(&mut self, node: &str, gone: bool) -> bool {
         let known = !node.is_empty() && self.scheduler.nodes().ordinal(node).is_some();
         if known {
-            self.forget();
+            self.clear_history();
             self.waiting.extend(self.scheduler.drain(node));
             if gone {
                 self.scheduler.remove_node(node);
@@ -123,19 +123,19 @@ impl Snapshot {
     }
 
     /// Finds nodes for pods. Errors: nothing was decided.
-    pub fn decide(&mut self, pods: Vec<Pod>) -> Result<Decisions, Twice> {
-        let pods: Vec<Pod> = pods.into_iter().map(|pod| self.adopt(pod)).collect();
+    pub fn decide(&mut self, pods: Vec<Pod>) -> Result<Decisions, DuplicatePod> {
+        let pods: Vec<Pod> = pods.into_iter().map(|pod| self.default_scheduler_name(pod)).collect();
         let mut names = HashSet::default();
         for Pod { namespace, name, .. } in &pods {
-            if !names.insert((namespace.clone(), name.clone())) || self.scheduler.knows(namespace, name) {
-                return Err(Twice { namespace: namespace.clone(), name: name.clone() });
+            if !names.insert((namespace.clone(), name.clone())) || self.scheduler.has_pod(namespace, name) {
+                return Err(DuplicatePod { namespace: namespace.clone(), name: name.clone() });
             }
         }
         self.waiting.retain(|pod| !names.contains(&(pod.namespace.clone(), pod.name.clone())));
         if self.origin.is_none() {
             self.origin = Some(Box::new(self.scheduler.fork(Box::new(SeededRng::new(self.seed)))));
         }
-        let decisions = settle(&mut self.scheduler, &pods);
+        let decisions = schedule_all(&mut self.scheduler, &pods);
         let without = pods.iter().zip(&decisions.nodes).filter(|(pod, node)| node.is_none() && !pod.ended);
         self.waiting.extend(without.map(|(pod, _)| pod.clone()));
         self.decided.push(pods);
@@ -143,37 +143,37 @@ impl Snapshot {
     }
 
     /// What the last decision about a pod was based on. None: nothing was decided about it.
-    pub fn explain(&self, namespace: &str, name: &str) -> Option<Account> {
+    pub fn explain(&self, namespace: &str, name: &str) -> Option<Explanation> {
         let is_it = |pod: &Pod| pod.namespace == namespace && pod.name == name;
         let last = self.decided.iter().rposition(|pods| pods.iter().any(is_it))?;
         let mut again = self.origin.as_ref()?.fork(Box::new(SeededRng::new(self.seed)));
-        again.watch(namespace, name);
+        again.explain_next(namespace, name);
         for pods in &self.decided[..=last] {
-            settle(&mut again, pods);
+            schedule_all(&mut again, pods);
         }
         again.account()
     }
 
     /// Pods without a scheduler's name belong to the first profile, as the API server's default is.
-    fn adopt(&self, mut pod: Pod) -> Pod {
+    fn default_scheduler_name(&self, mut pod: Pod) -> Pod {
         if pod.scheduler.is_empty() {
             pod.scheduler = self.scheduler.default_profile();
         }
         pod
     }
 
-    fn unlist(&mut self, namespace: &str, name: &str) {
+    fn remove_waiting(&mut self, namespace: &str, name: &str) {
         self.waiting.retain(|pod| pod.namespace != namespace || pod.name != name);
     }
 
-    fn forget(&mut self) {
+    fn clear_history(&mut self) {
         self.origin = None;
         self.decided.clear();
     }
 }
 
 /// Schedules until no pod gets a node any more. Those without one leave the scheduler again.
-fn settle(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
+fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
     let mut decisions = Decisions { nodes: vec![None; pods.len()], ..Decisions::default() };
     let mut position: HashMap<(Str, Str), usize> = HashMap::default();
     for (index, pod) in pods.iter().enumerate() {
@@ -192,7 +192,7 @@ fn settle(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
                 break;
             }
             for outcome in outcomes {
-                goes_on |= note(scheduler, &position, &mut decisions, outcome);
+                goes_on |= record_outcome(scheduler, &position, &mut decisions, outcome);
             }
         }
         now = Instant(now.0.saturating_add(PAUSE_NS));
@@ -205,7 +205,7 @@ fn settle(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
 }
 
 /// Returns whether other pods may fit now.
-fn note(
+fn record_outcome(
     scheduler: &mut Scheduler,
     position: &HashMap<(Str, Str), usize>,
     decisions: &mut Decisions,

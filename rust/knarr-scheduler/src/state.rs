@@ -6,7 +6,7 @@ use knarr_value::Str;
 
 use crate::attachments::{Attachment, ClaimName};
 use crate::nodes::{Nodes, Ordinal};
-use crate::plugin_result::Opinion;
+use crate::plugin_result::PluginResult;
 use crate::pod::{Demands, FamilyId, Pod};
 use crate::profile::Profile;
 use crate::relations::{Relations, Rules};
@@ -36,17 +36,17 @@ pub struct Request {
     pub exclusive: Vec<ClaimName>,
     /// Claims that get their volumes together with the node.
     pub unbound: Vec<ClaimName>,
-    pub opinions: Option<Arc<[Opinion]>>,
+    pub opinions: Option<Arc<[PluginResult]>>,
 }
 
 impl Request {
     /// Whether volumes or external plugins affect this pod. Its result then cannot be cached for its class.
-    pub fn is_special(&self) -> bool {
+    pub fn has_own_constraints(&self) -> bool {
         !self.attaches.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
     }
 
     /// The plugin that refuses a node.
-    pub fn refusal(&self, at: Ordinal) -> Option<&Opinion> {
+    pub fn refusal(&self, at: Ordinal) -> Option<&PluginResult> {
         self.opinions.as_ref()?.iter().find(|opinion| !opinion.admits(at))
     }
 }
@@ -54,7 +54,7 @@ impl Request {
 impl State {
     /// Adds a pod to a node (`sign` 1) or removes it (-1).
     pub fn load(&mut self, at: Ordinal, pod: &Pod, sign: i64) {
-        self.nodes.load(at, &pod.demands, sign);
+        self.nodes.add_load(at, &pod.demands, sign);
         self.relations.count(&self.nodes, pod.family, at, pod.deleting, sign);
         if !pod.claims.is_empty() {
             self.volumes.attachments.count(&self.nodes.name[at.index()], pod, sign);

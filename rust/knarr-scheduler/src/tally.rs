@@ -11,12 +11,12 @@ use fixedbitset::FixedBitSet;
 
 use crate::nodes::Nodes;
 use crate::pod::label;
-use crate::pod::spread::Among;
+use crate::pod::spread::NodeFilter;
 use crate::queue::Key;
-use crate::topology::{Column, NOWHERE};
+use crate::topology::{Column, NO_DOMAIN};
 use crate::{HashMap, HashSet};
 
-impl Among {
+impl NodeFilter {
     fn is_all(&self) -> bool {
         self.selected.is_none() && self.tolerated.is_none() && self.keys.is_empty()
     }
@@ -44,7 +44,7 @@ pub struct Skew {
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     pub column: usize,
-    among: Among,
+    among: NodeFilter,
     skew: Option<Skew>,
     /// Pods that are being deleted do not count.
     pub living: bool,
@@ -67,7 +67,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    pub fn new(column: usize, among: Among, skew: Option<Skew>, living: bool) -> Self {
+    pub fn new(column: usize, among: NodeFilter, skew: Option<Skew>, living: bool) -> Self {
         Tally { column, among, skew, living, version: u64::MAX, ..Tally::default() }
     }
 
@@ -142,12 +142,12 @@ impl Tally {
     /// The number of pods in the node's domain.
     pub fn at(&self, column: &Column, node: usize) -> i64 {
         let domain = column.domain[node];
-        if domain == NOWHERE { 0 } else { self.counts[domain as usize] }
+        if domain == NO_DOMAIN { 0 } else { self.counts[domain as usize] }
     }
 
     fn domain(&self, column: &Column, node: usize) -> Option<usize> {
         let eligible = self.eligible.as_ref().is_none_or(|nodes| nodes.contains(node));
-        column.domain.get(node).filter(|domain| eligible && **domain != NOWHERE).map(|domain| *domain as usize)
+        column.domain.get(node).filter(|domain| eligible && **domain != NO_DOMAIN).map(|domain| *domain as usize)
     }
 
     fn move_domain(&mut self, before: i64, now: i64) {

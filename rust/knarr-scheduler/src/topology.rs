@@ -13,7 +13,7 @@ use crate::nodes::Nodes;
 use crate::pod::label;
 
 /// The domain of a node that lacks the label.
-pub const NOWHERE: u32 = u32::MAX;
+pub const NO_DOMAIN: u32 = u32::MAX;
 
 /// The nodes by the value of one label.
 #[derive(Clone, Debug)]
@@ -48,7 +48,7 @@ impl Column {
         let mut values: HashMap<&str, u32> = HashMap::default();
         self.members.clear();
         self.domain.clear();
-        self.domain.resize(width, NOWHERE);
+        self.domain.resize(width, NO_DOMAIN);
         self.labelled.clear();
         self.labelled.grow(width);
         for at in nodes.live.ones() {

@@ -20,7 +20,7 @@ use knarr_value::{Str, Value};
 
 use crate::attachments::{Attachment, Attachments, ClaimName};
 use crate::nodes::Host;
-use crate::pod::{Pod, PodClaim, Reach};
+use crate::pod::{Pod, PodClaim, VolumeAffinity};
 use crate::{HashMap, HashSet};
 use index::Index;
 use objects::{Capacity, Claim, Class, Volume};
@@ -31,8 +31,8 @@ const ONE_POD: &str = "ReadWriteOncePod";
 
 /// The requirements of a pod's claims on its node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Needs {
-    pub reaches: Vec<Reach>,
+pub struct VolumeRequirements {
+    pub reaches: Vec<VolumeAffinity>,
     /// Claims that get their volumes together with the node, in the order in which they choose.
     pub unbound: Vec<ClaimName>,
     /// The zones and regions of the volumes: (label, values).
@@ -135,13 +135,13 @@ impl Volumes {
 
     /// The requirements of the pod's claims on its node. zoned: the plugin VolumeZone is enabled. Errors: why no node is
     /// suitable now, in kube-scheduler's words.
-    pub fn needs(&self, pod: &Pod, zoned: bool) -> Result<Needs, String> {
+    pub fn needs(&self, pod: &Pod, zoned: bool) -> Result<VolumeRequirements, String> {
         let claims = self.usable_claims(pod)?;
         let waits = |claim: &Claim| claim.volume.is_empty() && self.classes.get(&claim.class).is_some_and(|c| c.waits);
         if claims.iter().any(|claim| !claim.bound && !waits(claim)) {
             return Err("pod has unbound immediate PersistentVolumeClaims".into());
         }
-        let mut needs = Needs::default();
+        let mut needs = VolumeRequirements::default();
         for (used, claim) in pod.claims.iter().zip(claims) {
             let key = (pod.namespace.clone(), used.name.clone());
             if claim.modes.iter().any(|mode| mode == ONE_POD) {
@@ -151,12 +151,12 @@ impl Volumes {
             if !claim.bound {
                 needs.unbound.push(key);
             } else if let Some(volume) = self.volumes.get(&claim.volume) {
-                needs.reaches.extend(volume.terms.clone().map(Reach::Terms));
+                needs.reaches.extend(volume.terms.clone().map(VolumeAffinity::Terms));
                 needs.zones.extend(volume.zones.iter().cloned());
             } else if zoned && !used.ephemeral {
                 return Err(format!("persistentvolume {:?} not found", claim.volume));
             } else {
-                needs.reaches.push(Reach::Missing);
+                needs.reaches.push(VolumeAffinity::Missing);
             }
         }
         // Claims with a selected node are the most restrictive and come first. Then smaller claims come first, as in
@@ -179,7 +179,7 @@ impl Volumes {
                     "waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"
                 ));
             };
-            if let Some(why) = claim.defect() {
+            if let Some(why) = claim.unusable_reason() {
                 return Err(why);
             }
             // A claim without a uid was written by hand for a snapshot, and cannot name its owner.

@@ -65,7 +65,7 @@ impl Read {
 
 /// A refusal, with all data for a Status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Denied {
+pub struct Denial {
     pub code: u16,
     /// `Forbidden`, `NotFound` ...
     pub reason: &'static str,
@@ -78,17 +78,17 @@ pub struct Denied {
     pub name: Str,
 }
 
-impl fmt::Display for Denied {
+impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Denied {}
+impl std::error::Error for Denial {}
 
 impl AdmissionRequest<'_> {
     /// 403 with the text of `admission.NewForbidden`.
-    pub fn forbidden(&self, value: &Value, why: impl fmt::Display) -> Denied {
+    pub fn forbidden(&self, value: &Value, why: impl fmt::Display) -> Denial {
         let mut name = self.name;
         if name.is_empty() {
             name = value.str_at(&["metadata", "name"]);
@@ -103,7 +103,7 @@ impl AdmissionRequest<'_> {
             "" => self.resource.to_string(),
             group => format!("{}.{group}", self.resource),
         };
-        Denied {
+        Denial {
             code: 403,
             reason: "Forbidden",
             message: format!("{resource} {} is forbidden: {why}", crate::error::quote(name)),
@@ -116,8 +116,8 @@ impl AdmissionRequest<'_> {
 }
 
 /// 404 for an object that a plugin needs.
-pub fn not_found(resource: &str, name: &str) -> Denied {
-    Denied {
+pub fn not_found(resource: &str, name: &str) -> Denial {
+    Denial {
         code: 404,
         reason: "NotFound",
         message: format!("{resource} {} not found", crate::error::quote(name)),
@@ -133,7 +133,7 @@ pub fn not_found(resource: &str, name: &str) -> Denied {
 pub type Reads<'r> = &'r [(Read, Option<Arc<Value>>)];
 
 /// The result for a requested object.
-pub fn found<'r>(reads: Reads<'r>, resource: &str, name: &str) -> Option<&'r Value> {
+pub fn find_object<'r>(reads: Reads<'r>, resource: &str, name: &str) -> Option<&'r Value> {
     reads
         .iter()
         .find(|(read, _)| read.resource == resource && read.name == name)
@@ -141,7 +141,7 @@ pub fn found<'r>(reads: Reads<'r>, resource: &str, name: &str) -> Option<&'r Val
 }
 
 /// All objects of a resource that were found.
-pub fn all<'r>(reads: Reads<'r>, resource: &str) -> impl Iterator<Item = &'r Value> {
+pub fn find_objects<'r>(reads: Reads<'r>, resource: &str) -> impl Iterator<Item = &'r Value> {
     reads.iter().filter(move |(read, _)| read.resource == resource).filter_map(|(_, value)| value.as_deref())
 }
 
@@ -171,7 +171,7 @@ pub struct Count {
 
 /// A counter whose limit an object would exceed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Exceeded {
+pub struct ExceededLimit {
     pub counter: String,
     /// The amount that the write would have added.
     pub add: i64,
@@ -185,12 +185,12 @@ pub trait Plugin: Send + Sync {
     fn reads(&self, _pass: Pass, _request: &AdmissionRequest<'_>, _object: &Value, _reads: &mut Vec<Read>) {}
 
     /// Changes a decoded object that has its defaults, or refuses it.
-    fn mutate(&self, _request: &AdmissionRequest<'_>, _object: &mut Value, _reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, _request: &AdmissionRequest<'_>, _object: &mut Value, _reads: Reads<'_>) -> Result<(), Denial> {
         Ok(())
     }
 
     /// Refuses an object that would be stored or deleted.
-    fn validate(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Result<(), Denied> {
+    fn validate(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Result<(), Denial> {
         Ok(())
     }
 
@@ -218,12 +218,24 @@ pub trait Plugin: Send + Sync {
 
     /// The part of [`Self::counts`] that no longer applies to a terminating pod at the time `now`. It stays in the
     /// counters until the pod is removed, and is subtracted when they are checked or shown.
-    fn lapsed(&self, _request: &AdmissionRequest<'_>, _pod: &Value, _reads: Reads<'_>, _now: WallTime) -> Vec<Count> {
+    fn expired_counts(
+        &self,
+        _request: &AdmissionRequest<'_>,
+        _pod: &Value,
+        _reads: Reads<'_>,
+        _now: WallTime,
+    ) -> Vec<Count> {
         Vec::new()
     }
 
     /// The refusal of an object that would exceed a limit.
-    fn exceeded(&self, request: &AdmissionRequest<'_>, object: &Value, full: &[Exceeded], _reads: Reads<'_>) -> Denied {
+    fn exceeded(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &Value,
+        full: &[ExceededLimit],
+        _reads: Reads<'_>,
+    ) -> Denial {
         let names: Vec<&str> = full.iter().map(|one| one.counter.as_str()).collect();
         request.forbidden(object, format_args!("no room left: {}", names.join(", ")))
     }
@@ -250,11 +262,11 @@ impl Admission {
         reads
     }
 
-    pub fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    pub fn mutate(&self, request: &AdmissionRequest<'_>, object: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         self.0.iter().try_for_each(|plugin| plugin.mutate(request, object, reads))
     }
 
-    pub fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+    pub fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         self.0.iter().try_for_each(|plugin| plugin.validate(request, object, reads))
     }
 
@@ -264,7 +276,7 @@ impl Admission {
 }
 
 /// Appends to a list below an existing struct; creates the list if it is missing.
-pub fn push(value: &mut Value, at: &[&str], list: &str, item: Value) {
+pub fn append_at(value: &mut Value, at: &[&str], list: &str, item: Value) {
     let Some(map) = value.path_mut(at).and_then(Value::as_map_mut) else { return };
     match map.get_mut(list) {
         Some(Value::List(items)) => items.push(item),

@@ -16,7 +16,7 @@ pub trait Cluster {
     /// The holder of a key; None if there is none, as far as this server knows. The transaction checks it.
     fn holder(&self, key: &str) -> Option<String>;
     /// Lists the reserved keys with a prefix, without that prefix.
-    fn held(&self, prefix: &str) -> Vec<String>;
+    fn reserved_keys(&self, prefix: &str) -> Vec<String>;
     /// A cluster-scoped object of the core group, as far as this server knows.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
     fn random(&self) -> u64;
@@ -57,7 +57,7 @@ pub struct Deletion<'a> {
 
 /// The action to take on a delete request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Going {
+pub enum DeleteAction {
     /// Nothing: it is already being deleted.
     Leave,
     Remove,
@@ -85,7 +85,7 @@ pub trait Behavior: Send + Sync {
     }
 
     /// Whether objects report counters in their status ([`crate::admission::Count`]).
-    fn tells_counters(&self) -> bool {
+    fn reports_counters(&self) -> bool {
         false
     }
 
@@ -95,7 +95,7 @@ pub trait Behavior: Send + Sync {
     }
 
     /// Writes the values of its counters into an object, in the order of [`Self::counters`].
-    fn tell(&self, _object: &mut Value, _counters: &[i64]) {}
+    fn report_counters(&self, _object: &mut Value, _counters: &[i64]) {}
 
     /// The grace period of an object in seconds, if `asked` was requested; None: delete it immediately.
     fn grace_seconds(&self, _object: &Value, _asked: Option<i64>) -> Option<i64> {
@@ -108,7 +108,7 @@ pub trait Behavior: Send + Sync {
     }
 
     /// Decides how to delete an object. None selects the standard behavior.
-    fn delete(&self, _object: &Value, _deletion: &Deletion<'_>) -> Option<Going> {
+    fn delete(&self, _object: &Value, _deletion: &Deletion<'_>) -> Option<DeleteAction> {
         None
     }
 

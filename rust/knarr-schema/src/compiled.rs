@@ -1,9 +1,9 @@
 //! A compiled kind: its identity for routing and discovery, and a tree of nodes for each step of a request.
 
-use crate::admission::{Admission, AdmissionRequest, Denied, Pass, Plugin, Read, Reads};
+use crate::admission::{Admission, AdmissionRequest, Denial, Pass, Plugin, Read, Reads};
 use crate::behavior::Behavior;
 use crate::custom::{self, Custom};
-use crate::decode::{DecodeError, Decoded};
+use crate::decode::{DecodeError, DecodedObject};
 use crate::defaults::Defaults;
 use crate::doc::{CreatesDoc, DefinedBy, Dependents, KindDoc, ScaleDoc, StorageDoc};
 use crate::error::{CompileError, FieldError};
@@ -96,7 +96,7 @@ pub struct CompiledKind {
     pub create_on_update: bool,
     pub unconditional_update: bool,
     /// The path of the heartbeat field, such as a Lease's `spec.renewTime`; empty if there is none.
-    pub renewed: Vec<Str>,
+    pub heartbeat_path: Vec<Str>,
     pub lifetime_seconds: u64,
     pub returns_deleted: bool,
     pub protobuf: bool,
@@ -110,7 +110,7 @@ pub struct CompiledKind {
     pub deprecation: String,
     pub description: String,
     behavior: Option<Box<dyn Behavior>>,
-    selectable: Vec<Selectable>,
+    selectable: Vec<SelectableField>,
     defaults: Defaults,
     prepare: Prepare,
     admission: Admission,
@@ -119,7 +119,7 @@ pub struct CompiledKind {
 }
 
 /// A field that can be selected.
-struct Selectable {
+struct SelectableField {
     field: Str,
     /// Where its value is looked up.
     paths: Vec<Vec<Str>>,
@@ -146,17 +146,17 @@ impl CompiledKind {
             .id(&doc.type_name)
             .ok_or_else(|| CompileError::new("type", format!("{} is not in the type table", doc.type_name)))?;
         let mut builder = Builder::new(&doc.rules, library);
-        let create = builder.nodes("create", &doc.create)?;
-        let update = builder.nodes("update", &doc.update)?;
+        let create = builder.build_nodes("create", &doc.create)?;
+        let update = builder.build_nodes("update", &doc.update)?;
         let mut subresource_updates = Vec::new();
         let mut subresources = Vec::new();
         for sub in &doc.subresources {
             if !sub.update.is_empty() {
-                subresource_updates.push((Str::from(&sub.name), builder.nodes(&sub.name, &sub.update)?));
+                subresource_updates.push((Str::from(&sub.name), builder.build_nodes(&sub.name, &sub.update)?));
             }
             subresources.push(SubresourceInfo {
                 name: Str::from(&sub.name),
-                verbs: strs(&sub.verbs),
+                verbs: to_strs(&sub.verbs),
                 group: Str::from(sub.group.as_ref().unwrap_or(&doc.group)),
                 version: Str::from(sub.version.as_ref().unwrap_or(&doc.version)),
                 kind: Str::from(sub.kind.as_ref().unwrap_or(&doc.kind)),
@@ -189,10 +189,10 @@ impl CompiledKind {
             },
             plural: Str::from(&doc.plural),
             singular: Str::from(&doc.singular),
-            short: strs(&doc.short),
-            categories: strs(&doc.categories),
+            short: to_strs(&doc.short),
+            categories: to_strs(&doc.categories),
             namespaced: doc.namespaced,
-            verbs: strs(&doc.verbs),
+            verbs: to_strs(&doc.verbs),
             type_id,
             types: Arc::clone(types),
             conversion: match &doc.storage {
@@ -204,7 +204,7 @@ impl CompiledKind {
             columns: Columns::build(doc.columns, |at, name| library.cell(at, name))?,
             create_on_update: doc.create_on_update,
             unconditional_update: doc.unconditional_update,
-            renewed: doc.renewed.split('.').filter(|name| !name.is_empty()).map(Str::from).collect(),
+            heartbeat_path: doc.renewed.split('.').filter(|name| !name.is_empty()).map(Str::from).collect(),
             lifetime_seconds: doc.lifetime_seconds,
             returns_deleted: doc.returns_deleted,
             protobuf: doc.protobuf,
@@ -261,23 +261,23 @@ impl CompiledKind {
     }
 
     /// Whether a record with the schema tag `form` can be served in this version unchanged.
-    pub fn stands_in(&self, form: &str) -> bool {
+    pub fn can_serve_unchanged(&self, form: &str) -> bool {
         match &self.custom {
-            Some(custom) => custom.stands_in(form),
+            Some(custom) => custom.can_serve_unchanged(form),
             None => self.storage.is_none() && (form.is_empty() || form == self.version),
         }
     }
 
     /// The schema tag of new records.
-    pub fn form(&self) -> &Str {
-        self.custom.as_ref().map_or(&self.version, Custom::form)
+    pub fn schema_tag(&self) -> &Str {
+        self.custom.as_ref().map_or(&self.version, Custom::schema_tag)
     }
 
     /// Convert a parsed body to this kind's form: fields in the table's order, zeros omitted, unknown fields separate.
     /// An empty list of managedFields is not treated as zero, because it is a request to remove all owners, unlike a
     /// missing list ([`crate::ownership::update`]). Errors: the first value with a wrong type, with the message of Go's
     /// decoder.
-    pub fn decode(&self, value: Value) -> Result<Decoded, DecodeError> {
+    pub fn decode(&self, value: Value) -> Result<DecodedObject, DecodeError> {
         let forget = value.path(&["metadata", "managedFields"]).and_then(Value::as_list).is_some_and(<[_]>::is_empty);
         let mut decoded = match &self.custom {
             Some(custom) => custom.decode(&self.types, &self.kind, value)?,
@@ -329,13 +329,18 @@ impl CompiledKind {
     /// [`Self::prepare_update`] restore the order of its fields. reads: the objects that [`Self::admission_reads`]
     /// named, each with its content or None. Errors: the first refusal, with Kubernetes' code, reason and message.
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
-    pub fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    pub fn admit(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         self.admission.mutate(request, value, reads)
     }
 
     /// Runs the validating plugins on an object that has passed the rules. Errors: as for [`Self::admit`].
     #[allow(clippy::result_large_err, reason = "a refusal is rare")]
-    pub fn admit_valid(&self, request: &AdmissionRequest<'_>, value: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+    pub fn admit_validating(
+        &self,
+        request: &AdmissionRequest<'_>,
+        value: &Value,
+        reads: Reads<'_>,
+    ) -> Result<(), Denial> {
         self.admission.validate(request, value, reads)
     }
 
@@ -379,11 +384,11 @@ impl CompiledKind {
     }
 }
 
-fn strs(all: &[String]) -> Vec<Str> {
+fn to_strs(all: &[String]) -> Vec<Str> {
     all.iter().map(Str::from).collect()
 }
 
-fn selectable(doc: &KindDoc) -> Vec<Selectable> {
+fn selectable(doc: &KindDoc) -> Vec<SelectableField> {
     let split = |path: &str| path.split('.').map(Str::from).collect::<Vec<_>>();
     doc.selectable
         .iter()
@@ -393,7 +398,12 @@ fn selectable(doc: &KindDoc) -> Vec<Selectable> {
             } else {
                 one.paths.iter().map(|p| split(p)).collect()
             };
-            Selectable { field: Str::from(&one.field), paths, default: Str::from(&one.default), hidden: one.hidden }
+            SelectableField {
+                field: Str::from(&one.field),
+                paths,
+                default: Str::from(&one.default),
+                hidden: one.hidden,
+            }
         })
         .collect()
 }

@@ -21,7 +21,7 @@ const MANAGED_FIELDS_DEPTH: usize = 5;
 
 /// The result of [`decode`].
 #[derive(Clone, Debug, PartialEq)]
-pub struct Decoded {
+pub struct DecodedObject {
     pub value: Value,
     /// Strict errors in document order: `unknown field "spec.x"`.
     pub unknown: Vec<String>,
@@ -43,7 +43,7 @@ impl DecodeError {
     }
 
     /// The unstructured converter's text, which contains no path.
-    pub fn converter(&self) -> &str {
+    pub fn converter_message(&self) -> &str {
         &self.converter
     }
 }
@@ -57,10 +57,10 @@ impl fmt::Display for DecodeError {
 impl std::error::Error for DecodeError {}
 
 /// Decodes a body as a type. `kind` is the name of the root in errors.
-pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result<Decoded, DecodeError> {
+pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result<DecodedObject, DecodeError> {
     let mut decoder = Decoder { types, unknown: Vec::new(), error: None };
     let value = match value {
-        Value::Map(map) => decoder.structure(id, map, &Place::ROOT),
+        Value::Map(map) => decoder.decode_struct(id, map, &Location::ROOT),
         other => {
             let found = json_type(&other);
             return Err(DecodeError {
@@ -74,7 +74,7 @@ pub fn decode(types: &TypeTable, id: TypeId, kind: &str, value: Value) -> Result
     };
     match decoder.error {
         Some(error) => Err(error),
-        None => Ok(Decoded { value: Value::Map(value), unknown: decoder.unknown }),
+        None => Ok(DecodedObject { value: Value::Map(value), unknown: decoder.unknown }),
     }
 }
 
@@ -88,8 +88,8 @@ pub(crate) fn check_depth(object: &Value) -> Result<(), DecodeError> {
 }
 
 /// The position of the decoder; its text is built only for errors.
-struct Place<'a> {
-    parent: Option<&'a Place<'a>>,
+struct Location<'a> {
+    parent: Option<&'a Location<'a>>,
     step: Step<'a>,
     /// The struct with this field (kept through lists and maps, like Go's error context).
     owner: &'a str,
@@ -104,8 +104,8 @@ enum Step<'a> {
     Index(usize),
 }
 
-impl Place<'_> {
-    const ROOT: Place<'static> = Place { parent: None, step: Step::Root, owner: "" };
+impl Location<'_> {
+    const ROOT: Location<'static> = Location { parent: None, step: Step::Root, owner: "" };
 
     /// `spec.containers[0].name` if `indexed`, else `spec.containers.name`, because Go's type errors omit positions.
     fn write(&self, indexed: bool, out: &mut String) {
@@ -136,7 +136,7 @@ struct Decoder<'t> {
 }
 
 impl Decoder<'_> {
-    fn structure(&mut self, id: TypeId, map: Map, place: &Place<'_>) -> Map {
+    fn decode_struct(&mut self, id: TypeId, map: Map, place: &Location<'_>) -> Map {
         let types = self.types;
         let of = types.get(id);
         let owner = short_name(of);
@@ -146,15 +146,15 @@ impl Decoder<'_> {
             match of.position(&name) {
                 Some(position) => {
                     let field = &of.fields[position];
-                    let here = Place { parent: Some(place), step: Step::Name(&name), owner };
-                    if let Some(value) = self.field(field, value, &here) {
+                    let here = Location { parent: Some(place), step: Step::Name(&name), owner };
+                    if let Some(value) = self.decode_field(field, value, &here) {
                         found.push((position, name, value));
                     }
                 }
                 None => {
                     if self.unknown.len() < UNKNOWN_MAX {
                         let mut path = String::new();
-                        Place { parent: Some(place), step: Step::Name(&name), owner }.write(true, &mut path);
+                        Location { parent: Some(place), step: Step::Name(&name), owner }.write(true, &mut path);
                         self.unknown.push(format!("unknown field {}", crate::error::quote(&path)));
                     }
                 }
@@ -178,11 +178,11 @@ impl Decoder<'_> {
     }
 
     /// Decodes a field. Returns None for a zero value that Go would omit.
-    fn field(&mut self, field: &Field, value: Value, place: &Place<'_>) -> Option<Value> {
+    fn decode_field(&mut self, field: &Field, value: Value, place: &Location<'_>) -> Option<Value> {
         if value.is_null() {
             return None;
         }
-        let value = self.value(&field.shape, value, place);
+        let value = self.decode_value(&field.shape, value, place);
         if field.elide_zero && !field.always && is_zero(&field.shape, &value) {
             return None;
         }
@@ -191,36 +191,36 @@ impl Decoder<'_> {
         Some(if emptied { Value::Null } else { value })
     }
 
-    fn value(&mut self, shape: &Shape, value: Value, place: &Place<'_>) -> Value {
+    fn decode_value(&mut self, shape: &Shape, value: Value, place: &Location<'_>) -> Value {
         match (shape, value) {
             // Inside lists and maps, null is the zero value of the item's type.
             (Shape::Raw | Shape::Any | Shape::Fields, value) => value,
             (shape, Value::Null) => self.zero(shape),
-            (Shape::Struct(id), Value::Map(map)) => Value::Map(self.structure(*id, map, place)),
+            (Shape::Struct(id), Value::Map(map)) => Value::Map(self.decode_struct(*id, map, place)),
             (Shape::List(inner), Value::List(items)) => {
                 let mut out = Vec::with_capacity(items.len());
                 for (index, item) in items.into_iter().enumerate() {
-                    let here = Place { parent: Some(place), step: Step::Index(index), owner: place.owner };
-                    out.push(self.value(inner, item, &here));
+                    let here = Location { parent: Some(place), step: Step::Index(index), owner: place.owner };
+                    out.push(self.decode_value(inner, item, &here));
                 }
                 Value::List(out)
             }
             (Shape::Map(inner), Value::Map(mut map)) => {
                 for (key, value) in map.iter_mut() {
-                    let here = Place { parent: Some(place), step: Step::Key(&key[..]), owner: place.owner };
-                    *value = self.value(inner, value.take(), &here);
+                    let here = Location { parent: Some(place), step: Step::Key(&key[..]), owner: place.owner };
+                    *value = self.decode_value(inner, value.take(), &here);
                 }
                 sort_keys(map)
             }
             (Shape::OrBool(_), Value::Bool(b)) => Value::Bool(b),
             (Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id), Value::Map(map)) => {
-                Value::Map(self.structure(*id, map, place))
+                Value::Map(self.decode_struct(*id, map, place))
             }
             (Shape::OrList(id), Value::List(items)) => {
-                self.value(&Shape::List(Box::new(Shape::Struct(*id))), Value::List(items), place)
+                self.decode_value(&Shape::List(Box::new(Shape::Struct(*id))), Value::List(items), place)
             }
             (Shape::OrStrings(_), Value::List(items)) => {
-                self.value(&Shape::List(Box::new(Shape::Str)), Value::List(items), place)
+                self.decode_value(&Shape::List(Box::new(Shape::Str)), Value::List(items), place)
             }
             (Shape::Str, Value::Str(s)) => Value::Str(s),
             (Shape::Bool, Value::Bool(b)) => Value::Bool(b),
@@ -228,14 +228,14 @@ impl Decoder<'_> {
             (Shape::Int32, Value::Int(n)) if i32::try_from(n).is_ok() => Value::Int(n),
             (Shape::Double, Value::Int(n)) => Value::Int(n),
             (Shape::Double, Value::Float(f)) => Value::Float(f),
-            (shape, value) => match scalar::special(shape, &value) {
+            (shape, value) => match scalar::decode_special(shape, &value) {
                 Some(Ok(value)) => value,
                 Some(Err(error)) => {
                     self.fail(error);
                     Value::Null
                 }
                 None => {
-                    self.mismatch(shape, &value, place);
+                    self.report_mismatch(shape, &value, place);
                     Value::Null
                 }
             },
@@ -258,7 +258,7 @@ impl Decoder<'_> {
         self.error.get_or_insert_with(|| DecodeError { decoder: error.clone(), converter: error });
     }
 
-    fn mismatch(&mut self, shape: &Shape, value: &Value, place: &Place<'_>) {
+    fn report_mismatch(&mut self, shape: &Shape, value: &Value, place: &Location<'_>) {
         if self.error.is_some() {
             return;
         }
@@ -266,7 +266,9 @@ impl Decoder<'_> {
         place.write(false, &mut path);
         let found = match value {
             Value::Int(n) if matches!(shape, Shape::Int32) => format!("number {n}"),
-            Value::Float(f) if matches!(shape, Shape::Int32 | Shape::Int64) => format!("number {}", scalar::number(*f)),
+            Value::Float(f) if matches!(shape, Shape::Int32 | Shape::Int64) => {
+                format!("number {}", scalar::format_number(*f))
+            }
             other => json_type(other).to_string(),
         };
         let wanted = self.go_type(shape, place);
@@ -275,15 +277,15 @@ impl Decoder<'_> {
                 "json: cannot unmarshal {found} into Go struct field {}.{path} of type {wanted}",
                 place.owner
             ),
-            converter: scalar::unconverted(shape, value, &wanted),
+            converter: scalar::converter_error(shape, value, &wanted),
         });
     }
 
     /// The Go type of a shape. Named string types are looked up by field ([`scalar::go_string_type`]).
-    fn go_type(&self, shape: &Shape, place: &Place<'_>) -> String {
+    fn go_type(&self, shape: &Shape, place: &Location<'_>) -> String {
         match shape {
             Shape::Str => match place.step {
-                Step::Name(field) => scalar::named(place.owner, field).unwrap_or("string").into(),
+                Step::Name(field) => scalar::go_string_type(place.owner, field).unwrap_or("string").into(),
                 _ => "string".into(),
             },
             Shape::Int32 => "int32".into(),
@@ -295,9 +297,9 @@ impl Decoder<'_> {
                 let of = self.types.get(*id);
                 go_name(of, short_name(of))
             }
-            Shape::List(inner) => format!("[]{}", self.go_type(inner, &Place::ROOT)),
+            Shape::List(inner) => format!("[]{}", self.go_type(inner, &Location::ROOT)),
             Shape::Map(inner) if matches!(**inner, Shape::Quantity) => "v1.ResourceList".into(),
-            Shape::Map(inner) => format!("map[string]{}", self.go_type(inner, &Place::ROOT)),
+            Shape::Map(inner) => format!("map[string]{}", self.go_type(inner, &Location::ROOT)),
             Shape::Time => "v1.Time".into(),
             Shape::MicroTime => "v1.MicroTime".into(),
             Shape::Quantity => "resource.Quantity".into(),

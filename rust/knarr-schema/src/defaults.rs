@@ -3,7 +3,7 @@
 //!
 //! A kind is compiled to the part of its type graph that has defaults, so nothing else is visited.
 
-use crate::doc::{constant, read};
+use crate::doc::{read, to_value};
 use crate::error::CompileError;
 use crate::library::{self, Library};
 use crate::rules::condition::Condition;
@@ -62,7 +62,7 @@ enum DefaultNode {
         path: Vec<Str>,
         nodes: Vec<DefaultNode>,
     },
-    Native(library::Fill),
+    Native(library::Defaulter),
 }
 
 #[derive(Deserialize)]
@@ -96,7 +96,7 @@ impl DefaultNode {
         let when = form.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
         let path = split(&form.path);
         Ok(match what {
-            "set" => DefaultNode::Set { path, value: constant(&form.value), when, zero: form.zero, make: form.make },
+            "set" => DefaultNode::Set { path, value: to_value(&form.value), when, zero: form.zero, make: form.make },
             "copy" => DefaultNode::Copy { path, from: split(&form.from), when, zero: form.zero },
             "clear" => DefaultNode::Clear { path, when },
             "each" => {
@@ -104,7 +104,7 @@ impl DefaultNode {
                     form.defaults.iter().map(|d| DefaultNode::build(at, d, library)).collect::<Result<_, _>>()?;
                 DefaultNode::Each { path, nodes }
             }
-            "native" => DefaultNode::Native(library.fill(at, &form.name)?),
+            "native" => DefaultNode::Native(library.defaulter(at, &form.name)?),
             other => return Err(CompileError::new(at, format!("no default is called {other:?}"))),
         })
     }
@@ -112,28 +112,28 @@ impl DefaultNode {
     fn run(&self, map: &mut Value) {
         match self {
             DefaultNode::Set { path, value, when, zero, make } => {
-                if when.as_ref().is_some_and(|c| !test(c, map, None)) {
+                if when.as_ref().is_some_and(|c| !eval_condition(c, map, None)) {
                     return;
                 }
                 if let Some((parent, last)) = parent_of(map, path, *make)
-                    && absent(parent.get(last), *zero)
+                    && is_absent(parent.get(last), *zero)
                 {
                     parent.insert(last.clone(), value.clone());
                 }
             }
             DefaultNode::Copy { path, from, when, zero } => {
-                if when.as_ref().is_some_and(|c| !test(c, map, None)) {
+                if when.as_ref().is_some_and(|c| !eval_condition(c, map, None)) {
                     return;
                 }
                 let Some(value) = from.iter().try_fold(&*map, |v, step| v.get(step)).cloned() else { return };
                 if let (false, Some((parent, last))) = (value.is_null(), parent_of(map, path, false))
-                    && absent(parent.get(last), *zero)
+                    && is_absent(parent.get(last), *zero)
                 {
                     parent.insert(last.clone(), value);
                 }
             }
             DefaultNode::Clear { path, when } => {
-                if when.as_ref().is_none_or(|c| test(c, map, None))
+                if when.as_ref().is_none_or(|c| eval_condition(c, map, None))
                     && let Some((parent, last)) = parent_of(map, path, false)
                 {
                     parent.remove(last);
@@ -150,7 +150,7 @@ impl DefaultNode {
     }
 }
 
-fn absent(value: Option<&Value>, zero: bool) -> bool {
+fn is_absent(value: Option<&Value>, zero: bool) -> bool {
     match value {
         None | Some(Value::Null) => true,
         Some(value) => zero && (value.is_zero() || value.is_empty()),
@@ -171,7 +171,7 @@ pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: boo
 }
 
 /// Evaluates a condition outside any rule group.
-pub(crate) fn test(condition: &Condition, value: &Value, old: Option<&Value>) -> bool {
+pub(crate) fn eval_condition(condition: &Condition, value: &Value, old: Option<&Value>) -> bool {
     let frame = Frame::new(value, old, None);
     condition.holds(&Scope { value, old, path: &crate::path::Path::ROOT, frame: &frame, groups: &NoGroups })
 }
@@ -189,9 +189,9 @@ impl Defaults {
             let id = types.id(name).ok_or_else(|| CompileError::new(&at, "no such type in the table"))?;
             nodes.insert(id.0, list.iter().map(|doc| DefaultNode::build(&at, doc, library)).collect::<Result<_, _>>()?);
         }
-        let mut graph = Graph { types, nodes: &nodes, edges: BTreeMap::new() };
+        let mut graph = TypeGraph { types, nodes: &nodes, edges: BTreeMap::new() };
         graph.visit(root);
-        let useful = graph.useful();
+        let useful = graph.types_with_defaults();
         let edges = graph.edges;
         let mut built: BTreeMap<u32, TypeDefaults> = BTreeMap::new();
         for (id, children) in edges {
@@ -226,20 +226,20 @@ impl Defaults {
 }
 
 /// The types below a kind, and which of them contain which.
-struct Graph<'a> {
+struct TypeGraph<'a> {
     types: &'a TypeTable,
     nodes: &'a BTreeMap<u32, Vec<DefaultNode>>,
     edges: BTreeMap<u32, Vec<(Str, Nesting, TypeId)>>,
 }
 
-impl Graph<'_> {
+impl TypeGraph<'_> {
     fn visit(&mut self, id: TypeId) {
         if self.edges.contains_key(&id.0) {
             return;
         }
         let mut children = Vec::new();
         for field in &self.types.get(id).fields {
-            if let Some((nesting, child)) = nested(&field.shape) {
+            if let Some((nesting, child)) = nested_type(&field.shape) {
                 children.push((field.name.clone(), nesting, child));
             }
         }
@@ -248,7 +248,7 @@ impl Graph<'_> {
     }
 
     /// Returns the types that have defaults or contain such a type.
-    fn useful(&self) -> std::collections::BTreeSet<u32> {
+    fn types_with_defaults(&self) -> std::collections::BTreeSet<u32> {
         let mut useful: std::collections::BTreeSet<u32> =
             self.edges.keys().copied().filter(|id| self.nodes.get(id).is_some_and(|n| !n.is_empty())).collect();
         loop {
@@ -265,7 +265,7 @@ impl Graph<'_> {
     }
 }
 
-fn nested(shape: &Shape) -> Option<(Nesting, TypeId)> {
+fn nested_type(shape: &Shape) -> Option<(Nesting, TypeId)> {
     match shape {
         Shape::Struct(id) => Some((Nesting::One, *id)),
         Shape::List(inner) => match **inner {

@@ -314,7 +314,7 @@ pub(crate) fn read<T: DeserializeOwned>(at: &str, doc: &Json) -> Result<T, Compi
 }
 
 /// Converts a constant in a declaration to a value.
-pub(crate) fn constant(json: &Json) -> Value {
+pub(crate) fn to_value(json: &Json) -> Value {
     match json {
         Json::Null => Value::Null,
         Json::Bool(b) => Value::Bool(*b),
@@ -323,11 +323,11 @@ pub(crate) fn constant(json: &Json) -> Value {
             None => Value::Float(n.as_f64().unwrap_or(0.0)),
         },
         Json::String(s) => Value::Str(Str::from(s)),
-        Json::Array(items) => Value::List(items.iter().map(constant).collect()),
+        Json::Array(items) => Value::List(items.iter().map(to_value).collect()),
         Json::Object(fields) => {
             let mut map = knarr_value::Map::new();
             for (key, value) in fields {
-                map.insert(Str::from(key), constant(value));
+                map.insert(Str::from(key), to_value(value));
             }
             Value::Map(map)
         }

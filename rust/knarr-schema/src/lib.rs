@@ -31,11 +31,11 @@ pub mod warnings;
 
 pub use knarr_value::formats;
 
-pub use admission::{AdmissionRequest, Denied, Pass, Read, Reads};
+pub use admission::{AdmissionRequest, Denial, Pass, Read, Reads};
 pub use behavior::Behavior;
 pub use compiled::{CompiledKind, HookSteps, SubresourceInfo};
 pub use custom::Custom;
-pub use decode::{DecodeError, Decoded};
+pub use decode::{DecodeError, DecodedObject};
 pub use doc::{ColumnDoc, KindDoc};
 pub use error::{CompileError, FieldError, Reason};
 pub use library::{Library, Natives};

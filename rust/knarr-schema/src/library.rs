@@ -20,7 +20,7 @@ use crate::table::Cell;
 pub type Check = dyn Fn(&Scope<'_>, &mut Vec<FieldError>) + Send + Sync;
 
 /// The result of building a function from its arguments.
-pub type Made<T> = Result<Box<T>, serde_json::Error>;
+pub type BuildResult<T> = Result<Box<T>, serde_json::Error>;
 
 /// A native rule.
 #[derive(Clone, Copy)]
@@ -28,13 +28,13 @@ pub enum Rule {
     /// A rule without arguments.
     Plain(fn(&Scope<'_>, &mut Vec<FieldError>)),
     /// A rule that is built from the arguments of each use; see [`with`].
-    With(fn(Json) -> Made<Check>),
+    With(fn(Json) -> BuildResult<Check>),
 }
 
 /// A rule that parses its arguments only once.
 ///
 /// Errors: invalid arguments.
-pub fn with<T>(given: Json, run: fn(&T, &Scope<'_>, &mut Vec<FieldError>)) -> Made<Check>
+pub fn with<T>(given: Json, run: fn(&T, &Scope<'_>, &mut Vec<FieldError>)) -> BuildResult<Check>
 where
     T: DeserializeOwned + Send + Sync + 'static,
 {
@@ -43,13 +43,13 @@ where
 }
 
 /// An admission plugin, built from its settings.
-pub type MakePlugin = fn(Json) -> Made<dyn Plugin>;
+pub type MakePlugin = fn(Json) -> BuildResult<dyn Plugin>;
 
 /// The behavior of a kind, built from the cluster's settings.
-pub type MakeBehavior = fn(Json) -> Made<dyn Behavior>;
+pub type MakeBehavior = fn(Json) -> BuildResult<dyn Behavior>;
 
 /// Sets the defaults in a value of the type for which it is declared.
-pub type Fill = fn(&mut Value);
+pub type Defaulter = fn(&mut Value);
 
 /// Changes an object before validation; on an update it also gets the old one.
 pub type Step = fn(&mut Value, Option<&Value>);
@@ -65,7 +65,7 @@ pub struct Conversion {
 /// The functions in the Rust file of a kind, each under the name that declarations use.
 pub struct Natives {
     pub rules: &'static [(&'static str, Rule)],
-    pub defaults: &'static [(&'static str, Fill)],
+    pub defaults: &'static [(&'static str, Defaulter)],
     pub steps: &'static [(&'static str, Step)],
     pub cells: &'static [(&'static str, Cell)],
     pub conversions: &'static [(&'static str, Conversion)],
@@ -85,7 +85,7 @@ impl Natives {
 #[derive(Default)]
 pub struct Library {
     rules: BTreeMap<&'static str, Rule>,
-    defaults: BTreeMap<&'static str, Fill>,
+    defaults: BTreeMap<&'static str, Defaulter>,
     steps: BTreeMap<&'static str, Step>,
     cells: BTreeMap<&'static str, Cell>,
     conversions: BTreeMap<&'static str, Conversion>,
@@ -132,7 +132,7 @@ impl Library {
         }
     }
 
-    pub(crate) fn fill(&self, at: &str, name: &str) -> Result<Fill, CompileError> {
+    pub(crate) fn defaulter(&self, at: &str, name: &str) -> Result<Defaulter, CompileError> {
         find(at, &self.defaults, "default", name)
     }
 

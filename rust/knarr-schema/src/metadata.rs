@@ -47,7 +47,7 @@ pub fn timestamp(at: WallTime) -> String {
 }
 
 /// Whether it is being deleted.
-pub fn deleting(value: &Value) -> bool {
+pub fn is_deleting(value: &Value) -> bool {
     value.path(&["metadata", "deletionTimestamp"]).is_some_and(|at| !at.is_null())
 }
 
@@ -96,7 +96,7 @@ const ORDER: [&str; 15] = [
 ];
 
 /// Brings metadata's fields into canonical order, in which objects are stored.
-pub fn canonical(value: &mut Value) {
+pub fn canonicalize(value: &mut Value) {
     let map = metadata(value);
     let place = |key: &str| ORDER.iter().position(|one| *one == key).unwrap_or(ORDER.len());
     if map.keys().map(|key| place(key)).is_sorted() {
@@ -108,7 +108,7 @@ pub fn canonical(value: &mut Value) {
 }
 
 /// A UUID (version 4) from random numbers.
-pub fn uuid_of(random: impl Fn() -> u64) -> String {
+pub fn random_uuid(random: impl Fn() -> u64) -> String {
     let high = (random() & !0xf000) | 0x4000;
     let low = (random() & !(0b11 << 62)) | (0b10 << 62);
     format!(

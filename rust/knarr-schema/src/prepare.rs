@@ -1,12 +1,12 @@
 //! The steps of Kubernetes' registry strategies before validation: they separate status and spec, set generations, and
 //! reset fields that clients may not set.
 
-use crate::defaults::{parent_of, test};
-use crate::doc::{PrepareDoc, SubresourceDoc, constant, read};
+use crate::defaults::{eval_condition, parent_of};
+use crate::doc::{PrepareDoc, SubresourceDoc, read, to_value};
 use crate::error::CompileError;
 use crate::library::{self, Library};
 use crate::rules::condition::Condition;
-use crate::rules::immutable::same;
+use crate::rules::immutable::semantic_eq;
 use crate::rules::scope::NULL;
 use crate::subresource::Subresource;
 use knarr_value::types::{TypeId, TypeTable};
@@ -55,7 +55,7 @@ impl Step {
         let path: Vec<Str> = form.path.split('.').map(Str::from).collect();
         let when = form.when.as_ref().map(|when| Condition::build(at, when)).transpose()?;
         Ok(match what {
-            "set" => Step::Set { path, value: constant(&form.value), when },
+            "set" => Step::Set { path, value: to_value(&form.value), when },
             "clear" => Step::Clear { path, when },
             "keep" => Step::Keep { path, when },
             "native" => Step::Native(library.step(at, &form.name)?),
@@ -66,19 +66,19 @@ impl Step {
     pub(crate) fn run(&self, value: &mut Value, old: Option<&Value>) {
         match self {
             Step::Set { path, value: constant, when } => {
-                if when.as_ref().is_none_or(|c| test(c, value, old)) {
-                    put(value, path, constant.clone());
+                if when.as_ref().is_none_or(|c| eval_condition(c, value, old)) {
+                    set_or_remove(value, path, constant.clone());
                 }
             }
             Step::Clear { path, when } => {
-                if when.as_ref().is_none_or(|c| test(c, value, old)) {
-                    put(value, path, Value::Null);
+                if when.as_ref().is_none_or(|c| eval_condition(c, value, old)) {
+                    set_or_remove(value, path, Value::Null);
                 }
             }
             Step::Keep { path, when } => {
-                if when.as_ref().is_none_or(|c| test(c, value, old)) {
+                if when.as_ref().is_none_or(|c| eval_condition(c, value, old)) {
                     let kept = old.and_then(|old| path.iter().try_fold(old, |v, s| v.get(s))).unwrap_or(&NULL).clone();
-                    put(value, path, kept);
+                    set_or_remove(value, path, kept);
                 }
             }
             Step::Native(native) => native(value, old),
@@ -87,7 +87,7 @@ impl Step {
 }
 
 /// Sets a field, or removes it if the value is null; creates missing parent structs.
-pub fn put(value: &mut Value, path: &[Str], new: Value) {
+pub fn set_or_remove(value: &mut Value, path: &[Str], new: Value) {
     let make = !new.is_null();
     if let Some((parent, last)) = parent_of(value, path, make) {
         if new.is_null() {
@@ -129,7 +129,7 @@ impl Prepare {
             reset_status(types, id, value);
         }
         let generation = if self.generation.is_empty() { Value::Null } else { Value::Int(1) };
-        put(value, &["metadata".into(), "generation".into()], generation);
+        set_or_remove(value, &["metadata".into(), "generation".into()], generation);
         self.create.iter().for_each(|step| step.run(value, None));
         crate::decode::reorder(types, id, value);
     }
@@ -145,7 +145,7 @@ impl Prepare {
         };
         match self.changes.iter().find(|(name, _)| name == subresource.as_str()) {
             Some((_, changes)) => keep_all_but(new, old, changes),
-            None if self.status => put(new, &["status".into()], old.get("status").unwrap_or(&NULL).clone()),
+            None if self.status => set_or_remove(new, &["status".into()], old.get("status").unwrap_or(&NULL).clone()),
             None => {}
         }
         steps.iter().for_each(|step| step.run(new, Some(old)));
@@ -157,10 +157,10 @@ impl Prepare {
                     return content(new).ne(content(old));
                 }
                 let find = |value: &Value| path.iter().try_fold(value, |v, s| v.get(s)).unwrap_or(&NULL).clone();
-                !same(&find(new), &find(old))
+                !semantic_eq(&find(new), &find(old))
             });
         let now = if changed { Value::Int(was.as_i64().unwrap_or(0) + 1) } else { was };
-        put(new, &["metadata".into(), "generation".into()], now);
+        set_or_remove(new, &["metadata".into(), "generation".into()], now);
         crate::decode::reorder(types, id, new);
     }
 }
@@ -199,5 +199,5 @@ fn keep_all_but(new: &mut Value, old: &Value, changes: &[Vec<Str>]) {
     for (key, value) in before.iter().filter(|(key, _)| !own(key)) {
         map.insert(Str::from(&key[..]), value.clone());
     }
-    parts.into_iter().for_each(|(path, value)| put(new, path, value));
+    parts.into_iter().for_each(|(path, value)| set_or_remove(new, path, value));
 }

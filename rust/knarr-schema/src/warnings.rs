@@ -11,7 +11,7 @@ pub struct Warnings(Vec<Node>);
 
 impl Warnings {
     pub fn build(docs: &[Json], builder: &mut Builder<'_>) -> Result<Self, CompileError> {
-        builder.nodes("warnings", docs).map(Self)
+        builder.build_nodes("warnings", docs).map(Self)
     }
 
     pub fn run(&self, groups: &Groups, new: &Value, old: Option<&Value>) -> Vec<String> {

@@ -7,7 +7,7 @@
 
 use std::process::ExitCode;
 
-use knarr_sim::{GroupBug, GroupReport, run, run_group, tell_group};
+use knarr_sim::{GroupBug, GroupReport, run, run_group, run_group_verbose};
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
                 }
             })
         } else {
-            let ended = if one { tell_group(seed, members) } else { run_group(seed, members, GroupBug::None) };
+            let ended = if one { run_group_verbose(seed, members) } else { run_group(seed, members, GroupBug::None) };
             ended.map(|report| sum += report)
         };
         if let Err(words) = ended {

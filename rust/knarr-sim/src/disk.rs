@@ -87,7 +87,7 @@ impl SimDisk {
 
     /// A handle for one process. It stops working when that process ends.
     #[must_use]
-    pub fn of_process(&self) -> Self {
+    pub fn process_handle(&self) -> Self {
         Self { inner: self.inner.clone(), incarnation: Some(self.inner.lock().incarnation) }
     }
 
@@ -99,7 +99,7 @@ impl SimDisk {
     }
 
     /// The process ends immediately, without running its destructors.
-    pub fn cut_off(&self) {
+    pub fn kill_process(&self) {
         self.inner.lock().off = true;
     }
 
@@ -110,7 +110,7 @@ impl SimDisk {
     }
 
     /// Cancels a planned failure.
-    pub fn keep_power(&self) {
+    pub fn cancel_failure(&self) {
         self.inner.lock().fails_at = None;
     }
 
@@ -126,7 +126,7 @@ impl SimDisk {
     }
 
     /// The process has ended, but not the machine: a new process finds everything that was written, synced or not.
-    pub fn revive(&self) {
+    pub fn restart_process(&self) {
         let mut inner = self.inner.lock();
         inner.off = false;
         inner.incarnation += 1;
@@ -134,7 +134,7 @@ impl SimDisk {
     }
 
     /// Whether the disk is full, so that no file can grow.
-    pub fn fill(&self, full: bool) {
+    pub fn set_full(&self, full: bool) {
         self.inner.lock().full = full;
     }
 

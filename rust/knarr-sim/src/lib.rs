@@ -12,6 +12,6 @@ mod model;
 mod world;
 
 pub use disk::SimDisk;
-pub use group::{GroupBug, GroupReport, run_fail_over, run_group, tell_group};
+pub use group::{GroupBug, GroupReport, run_fail_over, run_group, run_group_verbose};
 pub use model::Model;
 pub use world::{Bug, Report, run, run_losing_power_at, run_with};

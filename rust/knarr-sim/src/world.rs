@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use knarr_base::net::Nobody;
+use knarr_base::net::NullNet;
 use knarr_base::rng::mix;
 use knarr_base::{Disk, DiskErrorKind, Revision, Rng, SeededRng};
 use knarr_raft::{LogOptions, Snapshot, SnapshotWriter};
-use knarr_replica::{Fatal, OpenError, Options, Replica};
+use knarr_replica::{FatalError, OpenError, Options, Replica};
 use knarr_store::{Command, KeySpace, Machine, Op, Pin, Txn, encode_command};
 
 use crate::disk::SimDisk;
@@ -86,15 +86,15 @@ pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
             let after = 1 + world.rng.below(within);
             world.disk.fail_after(after);
         }
-        match world.live() {
-            Ok(()) => world.disk.keep_power(),
+        match world.run_process() {
+            Ok(()) => world.disk.cancel_failure(),
             Err(Stop::PowerLost) => {
                 if life + 1 == lives {
                     return Err(format!("seed {seed}: no power loss was planned, but it does not serve"));
                 }
                 world.report.losses += 1;
                 // Or only the process is killed: then unsynced data is still there, and may be lost later.
-                if world.rng.chance(0.2) { world.disk.revive() } else { world.disk.power_cycle() }
+                if world.rng.chance(0.2) { world.disk.restart_process() } else { world.disk.power_cycle() }
             }
             Err(Stop::Broken(words)) => return Err(format!("seed {seed}, life {life}: {words}")),
         }
@@ -104,7 +104,7 @@ pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
     }
     world.report.revisions = world.model.revision().0;
     world.report.next_random = world.rng.next_u64();
-    world.note(world.disk.operations());
+    world.add_to_trace(world.disk.operations());
     Ok(world.report)
 }
 
@@ -117,9 +117,9 @@ pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, Strin
         if let Some(after) = after {
             world.disk.fail_after(after);
         }
-        match (world.live(), after) {
+        match (world.run_process(), after) {
             (Ok(()), Some(_)) if life == 0 => return Ok(false),
-            (Ok(()), _) => world.disk.keep_power(),
+            (Ok(()), _) => world.disk.cancel_failure(),
             (Err(Stop::PowerLost), Some(_)) => world.disk.power_cycle(),
             (Err(Stop::PowerLost), None) => return Err(format!("seed {seed}, {at}, {again}: it does not serve")),
             (Err(Stop::Broken(words)), _) => return Err(format!("seed {seed}, {at}, {again}, life {life}: {words}")),
@@ -144,12 +144,12 @@ impl World {
         Self { disk, model: Model::default(), rng, options, bug, report: Report::default(), keys, value_bytes_max }
     }
 
-    fn note(&mut self, what: u64) {
+    fn add_to_trace(&mut self, what: u64) {
         self.report.trace = mix(self.report.trace ^ what);
     }
 
     /// Runs one process: opens the store, checks it, and writes for a while.
-    fn live(&mut self) -> Result<(), Stop> {
+    fn run_process(&mut self) -> Result<(), Stop> {
         let mut up = self.open().map_err(stop_for_open_error)?;
         let machine = up.replica.machine().clone();
         let recovered = machine.revision(KeySpace::Cluster);
@@ -157,7 +157,7 @@ impl World {
         self.model.truncate(recovered);
         self.model.acknowledged = recovered; // it was returned to a client, so from now on it must stay
         self.check(&machine)?;
-        self.note(recovered.0);
+        self.add_to_trace(recovered.0);
         for _ in 0..5 + self.rng.below(40) {
             self.step(&mut up)?;
         }
@@ -165,7 +165,7 @@ impl World {
     }
 
     fn open(&mut self) -> Result<Process, OpenError> {
-        let disk: Arc<dyn Disk> = Arc::new(self.disk.of_process());
+        let disk: Arc<dyn Disk> = Arc::new(self.disk.process_handle());
         let rng = Box::new(self.rng.child("raft"));
         Ok(Process { replica: Replica::open(disk, self.options.clone(), rng)?, snapshot: None })
     }
@@ -182,7 +182,7 @@ impl World {
         if machine.digest() != machine.audit() {
             return Err(Stop::Broken("the digest does not match the index".to_owned()));
         }
-        self.note(machine.digest());
+        self.add_to_trace(machine.digest());
         Ok(())
     }
 
@@ -200,7 +200,7 @@ impl World {
         if self.bug == Bug::EarlyAnswer {
             self.model.acknowledged = self.model.revision();
         }
-        let output = up.replica.work(&mut Nobody).map_err(stop_for_fatal_error)?;
+        let output = up.replica.process_ready(&mut NullNet).map_err(stop_for_fatal_error)?;
         if output.answers.len() != proposed || output.answers.iter().any(|(_, answer)| answer.is_err()) {
             return Err(Stop::Broken("a store that leads itself does not answer, or refuses".to_owned()));
         }
@@ -213,7 +213,7 @@ impl World {
                 let settled = machine.revision(KeySpace::Cluster);
                 machine.maintain(|_| settled);
             }
-            1 => up.replica.group().spare()().map_err(|error| stop_for_disk_error(&error))?,
+            1 => up.replica.group().spare_segment_job()().map_err(|error| stop_for_disk_error(&error))?,
             2 if up.snapshot.is_none() => up.snapshot = up.replica.begin_snapshot(true),
             3 => self.snapshot(up)?,
             _ => {}
@@ -225,7 +225,10 @@ impl World {
     fn snapshot(&mut self, up: &mut Process) -> Result<(), Stop> {
         let Some((snapshot, pin)) = up.snapshot.take() else { return Ok(()) };
         let mut writer = SnapshotWriter::new(&self.disk, &snapshot).map_err(|error| stop_for_disk_error(&error))?;
-        up.replica.machine().pages(&pin, |page| writer.page(&page)).map_err(|error| stop_for_disk_error(&error))?;
+        up.replica
+            .machine()
+            .write_pages(&pin, |page| writer.write_page(&page))
+            .map_err(|error| stop_for_disk_error(&error))?;
         let bytes = writer.finish().map_err(|error| stop_for_disk_error(&error))?;
         up.replica.end_snapshot(&snapshot, pin, Some(bytes)).map_err(stop_for_fatal_error)?;
         self.report.snapshots += 1;
@@ -276,7 +279,7 @@ impl World {
     /// nothing has changed.
     fn flip(&mut self) -> Result<(), String> {
         // First let it start once, so that torn data is cleared and everything on the disk is synced.
-        self.disk.keep_power();
+        self.disk.cancel_failure();
         let Ok(up) = self.open() else { return Err("it does not come up with its power on".to_owned()) };
         let recovered = up.replica.machine().revision(KeySpace::Cluster);
         acknowledged::check(&self.model, recovered)?;
@@ -299,7 +302,7 @@ impl World {
         damage::check(refused.as_ref(), &file, offset / 512 * 512, file.starts_with("log-"))?;
         self.disk.flip(&file, offset as usize, bit);
         self.report.flips += 1;
-        self.note(offset);
+        self.add_to_trace(offset);
         Ok(())
     }
 }
@@ -308,9 +311,9 @@ fn stop_for_disk_error(error: &knarr_base::DiskError) -> Stop {
     if error.kind == DiskErrorKind::PowerLost { Stop::PowerLost } else { Stop::Broken(error.to_string()) }
 }
 
-fn stop_for_fatal_error(fatal: Fatal) -> Stop {
+fn stop_for_fatal_error(fatal: FatalError) -> Stop {
     match fatal {
-        Fatal::Disk(error) => stop_for_disk_error(&error.0),
+        FatalError::Disk(error) => stop_for_disk_error(&error.0),
         other => Stop::Broken(other.to_string()),
     }
 }

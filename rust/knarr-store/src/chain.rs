@@ -51,12 +51,12 @@ pub(crate) struct Chain {
 pub(crate) enum Version {
     Live(Arc<Record>),
     Deleted(Revision),
-    Packed(Arc<Packed>),
+    Packed(Arc<PackedVersion>),
 }
 
 /// A replaced version, compressed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Packed {
+pub(crate) struct PackedVersion {
     pub create_revision: Revision,
     pub mod_revision: Revision,
     pub version: u64,
@@ -74,7 +74,7 @@ pub(crate) struct Packed {
     pub middle: Box<[u8]>,
 }
 
-impl Packed {
+impl PackedVersion {
     /// Encodes the version for a snapshot.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let sizes = [self.prefix, self.suffix, self.middle_len].map(u64::from);
@@ -168,7 +168,7 @@ impl Chain {
     }
 
     /// The revision of the last change up to `at`.
-    pub fn changed_by(&self, at: Revision) -> Option<Revision> {
+    pub fn last_change_until(&self, at: Revision) -> Option<Revision> {
         self.position(at).map(|index| self.version(index).revision())
     }
 
@@ -196,7 +196,7 @@ impl Chain {
         }
     }
 
-    fn unpack(&self, index: usize, packed: &Packed) -> Record {
+    fn unpack(&self, index: usize, packed: &PackedVersion) -> Record {
         // Go forward to the first version that can be decoded alone, then back, decoding each from the next newer one.
         let mut base = index;
         while let Version::Packed(packed) = self.version(base)
@@ -225,18 +225,18 @@ impl Chain {
 
     /// Whether the version at `index` must be independent: every [`DELTA_CHAIN_MAX`]th one, and one before a deletion.
     /// This depends on the version's own count, because compaction changes its position in the chain.
-    fn stands_alone(record: &Record, next: &Version) -> bool {
+    fn needs_full_copy(record: &Record, next: &Version) -> bool {
         record.version.is_multiple_of(DELTA_CHAIN_MAX as u64) || next.is_deleted()
     }
 
     /// The inputs of [`pack`] for the version that was replaced at `revision`: the version and its successor's value.
     /// None if it is packed already.
-    pub fn packing(&self, revision: Revision) -> Option<(Arc<Record>, Option<Bytes>)> {
+    pub fn pack_inputs(&self, revision: Revision) -> Option<(Arc<Record>, Option<Bytes>)> {
         let index = self.position(revision)?.checked_sub(1)?;
         let Version::Live(record) = self.version(index) else { return None };
         let next = self.version(index + 1);
         let newer = match next {
-            _ if Self::stands_alone(record, next) => None,
+            _ if Self::needs_full_copy(record, next) => None,
             Version::Live(newer) => Some(newer.value.clone()),
             // If the successor is already packed, decode it, because a delta needs its plain bytes.
             _ => self.record(index + 1).map(|newer| newer.value.clone()),
@@ -245,7 +245,7 @@ impl Chain {
     }
 
     /// Replaces `record` by its packed form, if it is still there. Returns the sizes before and after.
-    pub fn replace(&mut self, record: &Arc<Record>, packed: Packed) -> Option<(usize, usize)> {
+    pub fn replace(&mut self, record: &Arc<Record>, packed: PackedVersion) -> Option<(usize, usize)> {
         let version = self
             .older
             .as_mut()?
@@ -258,7 +258,7 @@ impl Chain {
 }
 
 /// Packs a replaced record as a delta to its successor's value (None: independently).
-pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option<&'a [u8]>) -> Packed {
+pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option<&'a [u8]>) -> PackedVersion {
     let value: &[u8] = &record.value;
     let newer_value = newer.unwrap_or(&[]);
     let prefix = common_prefix_len(value.iter(), newer_value.iter());
@@ -267,7 +267,7 @@ pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option
     let runs = encode_runs(middle, &newer_value[prefix..newer_value.len() - suffix]);
     let packed =
         if runs.is_none() && middle.len() > PLAIN_MIDDLE_MAX { zstd.compress(middle, newer_value) } else { None };
-    Packed {
+    PackedVersion {
         create_revision: record.create_revision,
         mod_revision: record.mod_revision,
         version: record.version,
@@ -354,7 +354,7 @@ thread_local! {
 
 /// The plain value. What was packed by this process, or by the one that wrote the snapshot, must unpack: a failure is a
 /// violated invariant and ends the process.
-fn decode(packed: &Packed, newer: &[u8]) -> Bytes {
+fn decode(packed: &PackedVersion, newer: &[u8]) -> Bytes {
     let (prefix, suffix, middle_len) = (packed.prefix as usize, packed.suffix as usize, packed.middle_len as usize);
     let mut value = Vec::with_capacity(prefix + middle_len + suffix);
     value.extend_from_slice(&newer[..prefix]);

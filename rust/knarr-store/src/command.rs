@@ -115,7 +115,7 @@ fn compare_bytes(compare: &Compare) -> usize {
         | Compare::CreateRevision { key, .. }
         | Compare::Version { key, .. }
         | Compare::Lease { key, .. }
-        | Compare::Room { key, .. } => key.len(),
+        | Compare::CounterFits { key, .. } => key.len(),
         Compare::Value { key, value, .. } => key.len() + value.len(),
         Compare::Unchanged { from, to, .. } => from.len() + to.len(),
         Compare::Term { .. } => 0,
@@ -136,7 +136,7 @@ fn encode_txn(out: &mut Vec<u8>, txn: &Txn) {
             Compare::Lease { key, op, lease } => (4, key, op, *lease),
             Compare::Term { term } => (5, &no_key, &Cmp::Equal, term.0),
             Compare::Unchanged { from, since, .. } => (6, from, &Cmp::Equal, since.0),
-            Compare::Room { key, add, .. } => (7, key, &Cmp::Equal, zigzag_encode(*add)),
+            Compare::CounterFits { key, add, .. } => (7, key, &Cmp::Equal, zigzag_encode(*add)),
         };
         out.extend([kind, cmp_number(*op)]);
         put_bytes(out, key);
@@ -146,7 +146,7 @@ fn encode_txn(out: &mut Vec<u8>, txn: &Txn) {
                 put_bytes(out, to);
                 put_varint(out, number);
             }
-            Compare::Room { max, .. } => {
+            Compare::CounterFits { max, .. } => {
                 put_varint(out, number);
                 put_varint(out, zigzag_encode(*max));
             }
@@ -250,7 +250,9 @@ fn decode_txn(reader: &mut Reader) -> Result<Txn, Malformed> {
             4 => Compare::Lease { key, op, lease: reader.varint()? },
             5 => Compare::Term { term: Term(reader.varint()?) },
             6 => Compare::Unchanged { from: key, to: reader.bytes()?, since: Revision(reader.varint()?) },
-            7 => Compare::Room { key, add: zigzag_decode(reader.varint()?), max: zigzag_decode(reader.varint()?) },
+            7 => {
+                Compare::CounterFits { key, add: zigzag_decode(reader.varint()?), max: zigzag_decode(reader.varint()?) }
+            }
             _ => return Err(Malformed("comparison")),
         });
     }
@@ -326,7 +328,7 @@ impl Batch {
 
 /// A decoded batch from the log.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Decoded {
+pub(crate) struct DecodedBatch {
     pub member: MemberId,
     pub incarnation: u64,
     pub floor: u64,
@@ -334,7 +336,7 @@ pub(crate) struct Decoded {
 }
 
 /// Decodes the data of an entry completely before any of it is applied, so that a malformed entry changes nothing.
-pub(crate) fn decode_batch(data: Bytes) -> Result<Decoded, Malformed> {
+pub(crate) fn decode_batch(data: Bytes) -> Result<DecodedBatch, Malformed> {
     let mut reader = Reader::new(data);
     if reader.byte()? != VERSION {
         return Err(Malformed("entry: unknown version"));
@@ -345,5 +347,5 @@ pub(crate) fn decode_batch(data: Bytes) -> Result<Decoded, Malformed> {
         let sequence = reader.varint()?;
         commands.push((sequence, decode_command(reader.bytes()?)?));
     }
-    Ok(Decoded { member, incarnation, floor, commands })
+    Ok(DecodedBatch { member, incarnation, floor, commands })
 }

@@ -19,13 +19,13 @@ mod types;
 mod wire;
 
 pub use command::{Batch, Command, ProposalId, check_txn, encode_command};
-pub use machine::{Answer, Answered, Lessor, Machine, txn_outcome};
+pub use machine::{CommandOutcome, Lessor, Machine, ProposalResult, txn_outcome};
 pub use member::MemoryMember;
 pub use memory::{MemoryStore, put};
-pub use mirror::Followed;
+pub use mirror::MirroredChange;
 pub use quota::{Bounds, live_bytes};
-pub use snapshot::{Pin, Spread, one_by_one};
-pub use space::counted;
+pub use snapshot::{JobRunner, Pin, run_sequentially};
+pub use space::counter_value;
 pub use store::Store;
 pub use types::{
     Change, Cmp, Compare, KeySpace, LEVEL_COUNTERS, LEVEL_ENCRYPTION, LEVEL_PACKED, LEVEL_UNCHANGED, LEVEL_VERSIONS,

@@ -27,7 +27,7 @@ const MAINTENANCE_STEP: usize = 64;
 
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CommandOutcome {
     /// A transaction ran.
     Txn(TxnOutcome),
     /// A compaction, or the grant or revocation of a lease, is done.
@@ -35,7 +35,7 @@ pub enum Answer {
 }
 
 /// A proposal and its outcome.
-pub type Answered = (ProposalId, Result<Answer, StoreError>);
+pub type ProposalResult = (ProposalId, Result<CommandOutcome, StoreError>);
 
 /// The applied proposals of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -49,7 +49,7 @@ pub(crate) struct Proposer {
 
 /// Data that only the applying thread changes.
 #[derive(Debug, Default)]
-pub(crate) struct Books {
+pub(crate) struct ApplyState {
     pub applied: LogIndex,
     pub level: u32,
     pub leases: BTreeMap<u64, Lease>,
@@ -60,7 +60,7 @@ pub(crate) struct Books {
 #[derive(Default)]
 pub struct Machine {
     pub(crate) spaces: [RwLock<Space>; 2],
-    pub(crate) books: Mutex<Books>,
+    pub(crate) apply_state: Mutex<ApplyState>,
     sinks: RwLock<Vec<Arc<dyn Sink>>>,
 }
 
@@ -77,7 +77,7 @@ impl Machine {
     /// The last applied entry.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
-        self.books.lock().applied
+        self.apply_state.lock().applied
     }
 
     /// Applies the entry at `index` of `term` with the data `data`, and returns the outcome of each of its commands
@@ -85,8 +85,8 @@ impl Machine {
     ///
     /// Entries must be passed in order, each once, which is checked. All sinks have received the changes when this
     /// returns. Errors: the entry cannot be decoded; then nothing has changed, and nothing more can be applied.
-    pub fn apply(&self, index: LogIndex, term: Term, data: Bytes) -> Result<Vec<Answered>, Malformed> {
-        let mut books = self.books.lock();
+    pub fn apply(&self, index: LogIndex, term: Term, data: Bytes) -> Result<Vec<ProposalResult>, Malformed> {
+        let mut books = self.apply_state.lock();
         assert_eq!(index.0, books.applied.0 + 1, "entries are applied in order");
         if data.is_empty() {
             books.applied = index;
@@ -95,7 +95,7 @@ impl Machine {
         let batch = decode_batch(data)?;
         let mut answers = Vec::with_capacity(batch.commands.len());
         for (sequence, command) in batch.commands {
-            if !books.first_time(batch.member, batch.incarnation, batch.floor, sequence) {
+            if !books.record_proposal(batch.member, batch.incarnation, batch.floor, sequence) {
                 knarr_base::marks::hit("store.proposal.repeated");
                 continue;
             }
@@ -106,22 +106,22 @@ impl Machine {
         Ok(answers)
     }
 
-    fn execute(&self, books: &mut Books, term: Term, command: Command) -> Result<Answer, StoreError> {
+    fn execute(&self, books: &mut ApplyState, term: Term, command: Command) -> Result<CommandOutcome, StoreError> {
         match command {
             Command::Txn(txn) => {
                 let of_another = |compare: &Compare| matches!(compare, Compare::Term { term: of } if *of != term);
                 if txn.compare.iter().any(of_another) {
                     return Err(StoreError::Superseded { term });
                 }
-                self.transact(books, &txn).map(Answer::Txn)
+                self.transact(books, &txn).map(CommandOutcome::Txn)
             }
             Command::Level { level } => {
                 books.level = books.level.max(level);
-                Ok(Answer::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::Compact { space, revision } => {
                 self.space(space).write().compact(revision);
-                Ok(Answer::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::LeaseGrant { lease, seconds } => {
                 if books.leases.contains_key(&lease) || lease == 0 {
@@ -131,7 +131,7 @@ impl Machine {
                     return Err(StoreError::QuotaExceeded);
                 }
                 books.leases.insert(lease, Lease { seconds, keys: BTreeSet::new() });
-                Ok(Answer::Done)
+                Ok(CommandOutcome::Done)
             }
             Command::LeaseRevoke { lease } => {
                 let ended = books.leases.get(&lease).cloned().ok_or(StoreError::LeaseNotFound { lease })?;
@@ -144,12 +144,12 @@ impl Machine {
                     }
                 }
                 books.leases.remove(&lease);
-                Ok(Answer::Done)
+                Ok(CommandOutcome::Done)
             }
         }
     }
 
-    fn transact(&self, books: &mut Books, txn: &Txn) -> Result<TxnOutcome, StoreError> {
+    fn transact(&self, books: &mut ApplyState, txn: &Txn) -> Result<TxnOutcome, StoreError> {
         for op in txn.then.iter().chain(&txn.otherwise) {
             if let Op::Put { lease, .. } = op
                 && *lease != 0
@@ -164,15 +164,15 @@ impl Machine {
             (applied, space.revision)
         };
         for change in &applied.changes {
-            books.attach(txn.space, change);
+            books.update_lease_keys(txn.space, change);
         }
         if !applied.changes.is_empty() {
-            self.tell(txn.space, revision, &applied.changes);
+            self.notify_sinks(txn.space, revision, &applied.changes);
         }
         Ok(TxnOutcome { revision, succeeded: applied.succeeded, results: applied.results })
     }
 
-    pub(crate) fn tell(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
+    pub(crate) fn notify_sinks(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
         for sink in self.sinks.read().iter() {
             sink.changes(space, revision, changes);
         }
@@ -181,13 +181,13 @@ impl Machine {
     /// The last known incarnation of `member`; its next one has to be greater.
     #[must_use]
     pub fn incarnation(&self, member: MemberId) -> u64 {
-        self.books.lock().proposers.get(&member).map_or(0, |proposer| proposer.incarnation)
+        self.apply_state.lock().proposers.get(&member).map_or(0, |proposer| proposer.incarnation)
     }
 
     /// Whether a proposal was applied. Only those that its proposer still waits for are remembered.
     #[must_use]
     pub fn has_applied(&self, id: ProposalId) -> bool {
-        let books = self.books.lock();
+        let books = self.apply_state.lock();
         let proposer = books.proposers.get(&id.member).filter(|proposer| proposer.incarnation == id.incarnation);
         proposer.is_some_and(|proposer| proposer.applied.contains(&id.sequence))
     }
@@ -195,7 +195,7 @@ impl Machine {
     /// The feature level that all members have agreed on; a version that does not support it cannot read this state.
     #[must_use]
     pub fn level(&self) -> u32 {
-        self.books.lock().level
+        self.apply_state.lock().level
     }
 
     /// Replaces this state by `newer`, a later state of the same log from another member. Sinks receive the changes in
@@ -204,7 +204,7 @@ impl Machine {
     /// False: some of them are compacted, so the sinks are missing changes, and their owner has to start them over.
     #[must_use]
     pub fn replace(&self, newer: Self) -> bool {
-        let mut books = self.books.lock();
+        let mut books = self.apply_state.lock();
         let sinks = self.sinks.read();
         let mut complete = true;
         for space in KeySpace::ALL {
@@ -219,14 +219,14 @@ impl Machine {
                 Err(_) => complete = false,
             }
         }
-        *books = newer.books.into_inner();
+        *books = newer.apply_state.into_inner();
         complete || sinks.is_empty()
     }
 
     /// Passes all changes from now on to `sink`.
     pub fn subscribe(&self, sink: Arc<dyn Sink>) {
         // Add it between two entries, so that a sink never sees half of one.
-        let _books = self.books.lock();
+        let _books = self.apply_state.lock();
         self.sinks.write().push(sink);
     }
 
@@ -251,20 +251,20 @@ impl Machine {
     /// All leases with their time to live.
     #[must_use]
     pub fn leases(&self) -> Vec<(u64, i64)> {
-        self.books.lock().leases.iter().map(|(id, lease)| (*id, lease.seconds)).collect()
+        self.apply_state.lock().leases.iter().map(|(id, lease)| (*id, lease.seconds)).collect()
     }
 
     /// One lease with its keys.
     #[must_use]
     pub fn lease(&self, lease: u64) -> Option<Lease> {
-        self.books.lock().leases.get(&lease).cloned()
+        self.apply_state.lock().leases.get(&lease).cloned()
     }
 
     /// One key, at the current or an earlier revision.
     pub fn get(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<Arc<Record>>, StoreError> {
         let space = self.space(space).read();
         let Some(at) = at else { return Ok(space.head(key).cloned()) };
-        space.check(at)?;
+        space.check_readable(at)?;
         Ok(space.index.get(key).and_then(|chain| chain.at(at)))
     }
 
@@ -301,13 +301,13 @@ impl Machine {
         let lock = self.space(space);
         let mut guard = lock.read();
         let at = at.unwrap_or(guard.revision);
-        guard.check(at)?;
+        guard.check_readable(at)?;
         let mut start = Bytes::copy_from_slice(from);
         while let Some(next) = guard.visit(&start, Some(to), at, RANGE_KEYS_PER_LOCK, visit) {
             start = next;
             drop(guard);
             guard = lock.read();
-            guard.check(at)?; // a compaction may have happened while the lock was free
+            guard.check_readable(at)?; // a compaction may have happened while the lock was free
         }
         Ok(at)
     }
@@ -355,13 +355,13 @@ impl Machine {
             // Compress between two locks: one for reading the data, one for storing the result.
             let (work, end) = {
                 let guard = lock.read();
-                let changes = guard.to_pack(until, MAINTENANCE_STEP);
+                let changes = guard.unpacked_changes(until, MAINTENANCE_STEP);
                 let Some((end, _)) = changes.last() else { return };
                 let end = *end;
                 let work: Vec<_> = changes
                     .into_iter()
                     .filter_map(|(revision, key)| {
-                        let packing = guard.index.get(&key)?.packing(revision)?;
+                        let packing = guard.index.get(&key)?.pack_inputs(revision)?;
                         Some((key, packing))
                     })
                     .collect();
@@ -384,16 +384,16 @@ impl Machine {
     /// applied index, and is updated with each change.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let books = self.books.lock();
-        self.combine(&books, |space| space.digest)
+        let books = self.apply_state.lock();
+        self.combine_digests(&books, |space| space.digest)
     }
 
     /// Recomputes the digest from the index. It differs from [`Machine::digest`] if memory was damaged. This blocks
     /// writers (50 ns a key and 0.1 ns a byte), so it is for tests and rare audits.
     #[must_use]
     pub fn audit(&self) -> u64 {
-        let books = self.books.lock();
-        self.combine(&books, |space| {
+        let books = self.apply_state.lock();
+        self.combine_digests(&books, |space| {
             let live = space.index.iter().filter_map(|(key, chain)| Some(record_hash(key, chain.live()?)));
             live.fold(0, u64::wrapping_add)
         })
@@ -402,7 +402,7 @@ impl Machine {
     /// Compares the digest of a space with its current records without blocking anybody: it scans one revision, a few
     /// keys at a time, while writers continue. Returns None if that revision was compacted before the scan ended.
     #[must_use]
-    pub fn audit_quietly(&self, space: KeySpace) -> Option<bool> {
+    pub fn audit_concurrently(&self, space: KeySpace) -> Option<bool> {
         let (revision, digest) = {
             let guard = self.space(space).read();
             (guard.revision, guard.digest)
@@ -415,7 +415,7 @@ impl Machine {
         walk.ok().map(|_| sum == digest)
     }
 
-    pub(crate) fn combine(&self, books: &Books, of: impl Fn(&Space) -> u64) -> u64 {
+    pub(crate) fn combine_digests(&self, books: &ApplyState, of: impl Fn(&Space) -> u64) -> u64 {
         let mut hash = mix(books.applied.0 ^ u64::from(books.level) << 48);
         for space in &self.spaces {
             let space = space.read();
@@ -429,11 +429,11 @@ impl Machine {
     }
 }
 
-impl Books {
+impl ApplyState {
     /// Records a proposal; false if it was applied before. A new incarnation of a proposer starts from zero. Late
     /// proposals of an old incarnation, committed after the restart, count as applied: nobody waits for them, and their
     /// writers were told nothing.
-    fn first_time(&mut self, member: MemberId, incarnation: u64, floor: u64, sequence: u64) -> bool {
+    fn record_proposal(&mut self, member: MemberId, incarnation: u64, floor: u64, sequence: u64) -> bool {
         let proposer = self.proposers.entry(member).or_default();
         if incarnation < proposer.incarnation {
             return false;
@@ -448,7 +448,7 @@ impl Books {
         sequence >= proposer.floor && proposer.applied.insert(sequence)
     }
 
-    fn attach(&mut self, space: KeySpace, change: &Change) {
+    fn update_lease_keys(&mut self, space: KeySpace, change: &Change) {
         let lease_of = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.lease);
         let (before, after) = (lease_of(&change.previous), lease_of(&change.record));
         if before == after {
@@ -491,7 +491,7 @@ impl Lessor {
         self.deadlines.get(&lease).map(|deadline| deadline.since(now).as_secs())
     }
 
-    pub fn forget(&mut self, lease: u64) {
+    pub fn remove_lease(&mut self, lease: u64) {
         self.deadlines.remove(&lease);
     }
 
@@ -507,9 +507,9 @@ impl Lessor {
 
 /// Extracts the outcome of a transaction from its result.
 #[must_use]
-pub fn txn_outcome(answer: Answer) -> TxnOutcome {
+pub fn txn_outcome(answer: CommandOutcome) -> TxnOutcome {
     match answer {
-        Answer::Txn(outcome) => outcome,
-        Answer::Done => TxnOutcome { revision: Revision(0), succeeded: true, results: Vec::<OpResult>::new() },
+        CommandOutcome::Txn(outcome) => outcome,
+        CommandOutcome::Done => TxnOutcome { revision: Revision(0), succeeded: true, results: Vec::<OpResult>::new() },
     }
 }

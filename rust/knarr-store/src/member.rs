@@ -53,7 +53,7 @@ impl MemoryMember {
     }
 
     /// Changes the state of this member. While it does not serve, requests wait.
-    pub fn stand(&self, change: impl FnOnce(&mut Standing)) {
+    pub fn update_status(&self, change: impl FnOnce(&mut Standing)) {
         let mut state = self.state.lock();
         change(&mut state.standing);
         let waiting = std::mem::take(&mut state.waiting);

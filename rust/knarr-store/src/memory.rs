@@ -10,7 +10,7 @@ use knarr_base::{BoxFuture, LogIndex, MemberId, Revision, Term};
 use parking_lot::Mutex;
 
 use crate::command::{Batch, Command, encode_command};
-use crate::machine::{Answer, Machine, txn_outcome};
+use crate::machine::{CommandOutcome, Machine, txn_outcome};
 use crate::store::Store;
 use crate::types::{KeySpace, LEVEL_VERSIONS, Lease, Standing, StoreError, Txn, TxnOutcome};
 
@@ -43,7 +43,7 @@ impl MemoryStore {
     }
 
     /// Executes any command. It is encoded for the log first, like in a real store.
-    pub fn execute(&self, command: &Command) -> Result<Answer, StoreError> {
+    pub fn execute(&self, command: &Command) -> Result<CommandOutcome, StoreError> {
         let encoded = encode_command(command)?;
         let mut next = self.next.lock();
         *next += 1;

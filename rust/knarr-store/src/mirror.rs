@@ -12,7 +12,7 @@ use crate::space::{Space, record_hash};
 use crate::types::{Change, Compare, KeySpace, Op, OpResult, Page, Record, StoreError};
 
 /// A changed key with its new record; None if it was deleted.
-pub type Followed = (Bytes, Option<Record>);
+pub type MirroredChange = (Bytes, Option<Record>);
 
 impl Machine {
     /// Adds current records to a space that nobody uses yet. [`Machine::finish_load`] must follow.
@@ -24,9 +24,9 @@ impl Machine {
     }
 
     /// Ends the initial load of the other store's state at `revision`. There is no history before it.
-    pub fn loaded(&self, revision: Revision) {
+    pub fn finish_load(&self, revision: Revision) {
         // A mirror has no log, but its snapshots need an index to start one from.
-        self.books.lock().applied = LogIndex(1);
+        self.apply_state.lock().applied = LogIndex(1);
         for space in KeySpace::ALL {
             let mut space = self.space(space).write();
             (space.revision, space.compacted, space.dropped, space.packed) = (revision, revision, revision, revision);
@@ -35,21 +35,21 @@ impl Machine {
 
     /// Applies one revision of the other store, which must be greater than all before. The sinks are told even if
     /// nothing has changed in this space, so that they know the revision.
-    pub fn follow(&self, space: KeySpace, revision: Revision, changed: Vec<Followed>) {
+    pub fn mirror_revision(&self, space: KeySpace, revision: Revision, changed: Vec<MirroredChange>) {
         // Sinks are not added in the middle of a revision.
-        let _books = self.books.lock();
+        let _books = self.apply_state.lock();
         let changes: Vec<Change> = {
             let mut space = self.space(space).write();
             assert!(revision > space.revision, "revisions are followed in order");
             space.revision = revision;
-            changed.into_iter().filter_map(|(key, record)| space.follow(&key, record, revision)).collect()
+            changed.into_iter().filter_map(|(key, record)| space.mirror_change(&key, record, revision)).collect()
         };
-        self.tell(space, revision, &changes);
+        self.notify_sinks(space, revision, &changes);
     }
 
     /// Makes snapshots of this state unreadable for versions below a feature level.
     pub fn require_level(&self, level: u32) {
-        let mut books = self.books.lock();
+        let mut books = self.apply_state.lock();
         books.level = books.level.max(level);
     }
 
@@ -61,10 +61,10 @@ impl Machine {
     /// Whether all conditions held at `revision`. [`Compare::Term`] counts as true.
     ///
     /// Errors: [`StoreError::Compacted`].
-    pub fn holds(&self, space: KeySpace, compare: &[Compare], revision: Revision) -> Result<bool, StoreError> {
+    pub fn evaluate_at(&self, space: KeySpace, compare: &[Compare], revision: Revision) -> Result<bool, StoreError> {
         let space = self.space(space).read();
-        space.check(revision)?;
-        Ok(compare.iter().all(|compare| space.held(compare, revision)))
+        space.check_readable(revision)?;
+        Ok(compare.iter().all(|compare| space.evaluate_at(compare, revision)))
     }
 
     /// The results that a transaction of reads had at `revision`; other operations are skipped.
@@ -72,7 +72,7 @@ impl Machine {
     /// Errors: [`StoreError::Compacted`].
     pub fn read(&self, space: KeySpace, ops: &[Op], revision: Revision) -> Result<Vec<OpResult>, StoreError> {
         let space = self.space(space).read();
-        space.check(revision)?;
+        space.check_readable(revision)?;
         let read = |op: &Op| {
             let Op::Range { from, to, limit } = op else { return None };
             let mut page = Page::default();
@@ -92,7 +92,7 @@ impl Space {
         self.index.insert(Bytes::copy_from_slice(key), Chain::new(head));
     }
 
-    fn follow(&mut self, key: &Bytes, record: Option<Record>, revision: Revision) -> Option<Change> {
+    fn mirror_change(&mut self, key: &Bytes, record: Option<Record>, revision: Revision) -> Option<Change> {
         let previous = self.head(key).cloned();
         let record = record.map(Arc::new);
         let head = match &record {

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use knarr_base::limits::SNAPSHOT_PAGE_BYTES;
 use knarr_base::{LogIndex, MemberId, Revision};
 
-use crate::chain::{Chain, KEY_BYTES, Packed, Version};
+use crate::chain::{Chain, KEY_BYTES, PackedVersion, Version};
 use crate::machine::{Machine, Proposer};
 use crate::space::{CHANGE_BYTES, Space, record_hash};
 use crate::types::{KeySpace, LEVEL_PACKED, Lease, Record, Usage};
@@ -43,10 +43,10 @@ const LEFT_OVER: Malformed = Malformed("snapshot: bytes left over");
 const MISSING_SUCCESSOR: Malformed = Malformed("snapshot: a packed version without its successor");
 
 /// Calls a function with each number below the first argument, in any order, possibly on several threads at once.
-pub type Spread = fn(usize, &(dyn Fn(usize) + Sync));
+pub type JobRunner = fn(usize, &(dyn Fn(usize) + Sync));
 
 /// Runs the jobs in order on the calling thread.
-pub fn one_by_one(count: usize, work: &(dyn Fn(usize) + Sync)) {
+pub fn run_sequentially(count: usize, work: &(dyn Fn(usize) + Sync)) {
     (0..count).for_each(work);
 }
 
@@ -66,8 +66,8 @@ impl Machine {
     /// Pins the current state. Only one pin is possible at a time.
     #[must_use]
     pub fn pin(&self) -> Pin {
-        let books = self.books.lock();
-        let digest = self.combine(&books, |space| space.digest);
+        let books = self.apply_state.lock();
+        let digest = self.combine_digests(&books, |space| space.digest);
         let mut head = vec![HEAD];
         put_varint(&mut head, books.applied.0);
         let mut revisions = Vec::new();
@@ -108,7 +108,7 @@ impl Machine {
     /// Reads the pinned state and passes it to `emit`, page by page.
     ///
     /// Errors: those of `emit`, which end it.
-    pub fn pages<E>(&self, pin: &Pin, mut emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
+    pub fn write_pages<E>(&self, pin: &Pin, mut emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
         emit(compress(&pin.head))?;
         for (space, revision, compacted) in &pin.revisions {
             let mut from = Bound::Unbounded;
@@ -182,7 +182,7 @@ impl Machine {
     /// threads.
     ///
     /// Errors: the pages were not written by [`Machine::write_pages`].
-    pub fn restore(pages: &[Bytes], spread: Spread) -> Result<Self, Malformed> {
+    pub fn restore(pages: &[Bytes], spread: JobRunner) -> Result<Self, Malformed> {
         let contents: Vec<OnceLock<_>> = pages.iter().map(|_| OnceLock::new()).collect();
         spread(pages.len(), &|number| {
             contents[number].get_or_init(|| unpack(&pages[number]));
@@ -208,7 +208,7 @@ impl Machine {
     }
 
     fn restore_head(&self, reader: &mut Reader) -> Result<(), Malformed> {
-        let mut books = self.books.lock();
+        let mut books = self.apply_state.lock();
         books.applied = LogIndex(reader.counter()?);
         for space in KeySpace::ALL {
             let mut guard = self.space(space).write();
@@ -239,7 +239,7 @@ impl Machine {
     }
 
     fn restore_keys(&self, keys: Keys) {
-        let mut books = self.books.lock();
+        let mut books = self.apply_state.lock();
         let mut guard = self.space(keys.space).write();
         guard.digest = guard.digest.wrapping_add(keys.digest);
         guard.usage.keys += keys.usage.keys;
@@ -397,7 +397,7 @@ fn decode_version(reader: &mut Reader) -> Result<Version, Malformed> {
             let value = Bytes::copy_from_slice(reader.slice()?);
             Ok(Version::Live(Arc::new(Record { value, create_revision, mod_revision, version, lease })))
         }
-        PACKED => Ok(Version::Packed(Arc::new(Packed::decode(reader)?))),
+        PACKED => Ok(Version::Packed(Arc::new(PackedVersion::decode(reader)?))),
         _ => Err(Malformed("snapshot: kind of version")),
     }
 }

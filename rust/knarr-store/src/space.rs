@@ -12,7 +12,7 @@ use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_base::rng::mix;
 
-use crate::chain::{Chain, KEY_BYTES, Packed, Version};
+use crate::chain::{Chain, KEY_BYTES, PackedVersion, Version};
 use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError, Usage, Visit};
 
 /// A change in the list: revision and shared key.
@@ -80,7 +80,7 @@ fn bounds<'a>(from: &'a [u8], to: Option<&'a [u8]>) -> Option<Bounds<'a>> {
 }
 
 /// The result of applying a transaction to a space.
-pub(crate) struct Applied {
+pub(crate) struct TxnEffects {
     pub succeeded: bool,
     pub results: Vec<OpResult>,
     pub changes: Vec<Change>,
@@ -88,7 +88,7 @@ pub(crate) struct Applied {
 
 impl Space {
     /// Whether `at` can be read: neither compacted nor in the future.
-    pub fn check(&self, at: Revision) -> Result<(), StoreError> {
+    pub fn check_readable(&self, at: Revision) -> Result<(), StoreError> {
         if at > self.revision {
             return Err(StoreError::FutureRevision { requested: at, current: self.revision });
         }
@@ -143,11 +143,11 @@ impl Space {
     }
 
     fn evaluate(&self, compare: &Compare) -> bool {
-        self.held(compare, self.revision)
+        self.evaluate_at(compare, self.revision)
     }
 
     /// Whether a condition held at revision `at`, which must still be readable.
-    pub fn held(&self, compare: &Compare, at: Revision) -> bool {
+    pub fn evaluate_at(&self, compare: &Compare, at: Revision) -> bool {
         let record = |key: &Bytes| {
             let chain = self.index.get(key)?;
             if at == self.revision { chain.live().cloned() } else { chain.at(at) }
@@ -165,7 +165,9 @@ impl Space {
             Compare::Lease { key, op, lease } => ordered(key, *op, *lease, |record| record.lease),
             Compare::Term { .. } => true, // the machine has already checked it
             Compare::Unchanged { from, to, since } => self.is_unchanged(from, to, *since, at),
-            Compare::Room { key, add, max } => counted(record(key).as_deref()).saturating_add(*add) <= *max,
+            Compare::CounterFits { key, add, max } => {
+                counter_value(record(key).as_deref()).saturating_add(*add) <= *max
+            }
             Compare::Value { key, op, value } => {
                 record(key).is_some_and(|record| matches(*op, record.value.cmp(value)))
             }
@@ -177,20 +179,20 @@ impl Space {
     /// log decides what is compacted, so all members agree.
     fn is_unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
         let Some(range) = bounds(from, Some(to)) else { return true };
-        let settled = |chain: &Chain| chain.changed_by(at).is_none_or(|revision| revision <= since);
+        let settled = |chain: &Chain| chain.last_change_until(at).is_none_or(|revision| revision <= since);
         since >= self.compacted && self.index.range::<[u8], _>(range).all(|(_, chain)| settled(chain))
     }
 
     /// Runs a transaction whose leases exist. It creates one revision if it changes anything.
     ///
     /// Errors: [`StoreError::DuplicateKey`], [`StoreError::EmptyKey`]; then nothing has changed.
-    pub fn transact(&mut self, compare: &[Compare], then: &[Op], otherwise: &[Op]) -> Result<Applied, StoreError> {
+    pub fn transact(&mut self, compare: &[Compare], then: &[Op], otherwise: &[Op]) -> Result<TxnEffects, StoreError> {
         for branch in [then, otherwise] {
             check_writes(branch)?;
         }
         let succeeded = compare.iter().all(|compare| self.evaluate(compare));
         let revision = self.revision.next();
-        let mut applied = Applied { succeeded, results: Vec::new(), changes: Vec::new() };
+        let mut applied = TxnEffects { succeeded, results: Vec::new(), changes: Vec::new() };
         for op in if succeeded { then } else { otherwise } {
             let result = match op {
                 Op::Put { key, value, lease } => {
@@ -201,7 +203,7 @@ impl Space {
                     result
                 }
                 Op::Add { key, add } => {
-                    let sum = counted(self.head(key).map(|record| &**record)).saturating_add(*add);
+                    let sum = counter_value(self.head(key).map(|record| &**record)).saturating_add(*add);
                     let change = self.put(key, &Bytes::from(sum.to_string()), 0, revision);
                     let result =
                         change.record.clone().map(|record| OpResult::Put { record, previous: change.previous.clone() });
@@ -340,7 +342,7 @@ impl Space {
     }
 
     /// Changes after `packed` whose replaced version is not packed yet: about `count`, whole revisions only.
-    pub fn to_pack(&self, until: Revision, count: usize) -> Vec<(Revision, Bytes)> {
+    pub fn unpacked_changes(&self, until: Revision, count: usize) -> Vec<(Revision, Bytes)> {
         let start = self.changes.partition_point(|(revision, _)| *revision <= self.packed);
         let mut found: Vec<(Revision, Bytes)> = Vec::new();
         for change in self.changes.iter().skip(start).take_while(|(revision, _)| *revision <= until) {
@@ -353,7 +355,7 @@ impl Space {
     }
 
     /// Replaces a version by its packed form.
-    pub fn replace(&mut self, key: &[u8], record: &Arc<Record>, packed: Packed) {
+    pub fn replace(&mut self, key: &[u8], record: &Arc<Record>, packed: PackedVersion) {
         if let Some((before, after)) = self.index.get_mut(key).and_then(|chain| chain.replace(record, packed)) {
             self.usage.history_bytes = self.usage.history_bytes - before + after;
         }
@@ -392,7 +394,7 @@ impl Space {
 
 /// The value of a counter, see [`Op::Add`].
 #[must_use]
-pub fn counted(record: Option<&Record>) -> i64 {
+pub fn counter_value(record: Option<&Record>) -> i64 {
     let text = record.and_then(|record| std::str::from_utf8(&record.value).ok());
     text.and_then(|text| text.parse().ok()).unwrap_or(0)
 }

@@ -74,7 +74,7 @@ pub trait Store: Send + Sync {
     /// Executes a transaction. It is durable and applied when the future resolves.
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>>;
     /// Like [`Store::txn`], but the write may be delayed by some milliseconds to share a sync with others.
-    fn txn_unhurried(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+    fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         self.txn(txn)
     }
     /// Waits until this member has everything that was acknowledged before this call, so that a read after it is
@@ -97,7 +97,7 @@ pub trait Store: Send + Sync {
     }
     /// Whether the store can be rolled back by restoring a backup. If so, a future revision may have existed before,
     /// and clients cannot resume from it.
-    fn can_go_back(&self) -> bool {
+    fn can_roll_back(&self) -> bool {
         false
     }
     /// Drops history up to and including `revision` early.

@@ -93,7 +93,7 @@ pub enum Compare {
     Unchanged { from: Bytes, to: Bytes, since: Revision },
     /// The counter at `key` would be at most `max` after `add`: see [`Op::Add`]. Members support it from
     /// [`LEVEL_COUNTERS`] on.
-    Room { key: Bytes, add: i64, max: i64 },
+    CounterFits { key: Bytes, add: i64, max: i64 },
     /// The leader of `term` decided on the transaction. If its log entry has another term, nothing happens and the
     /// result is [`StoreError::Superseded`]. Therefore a leader that lost contact cannot act next to its successor.
     Term { term: Term },

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use knarr_base::{LogIndex, MemberId, Revision, Term};
 use knarr_store::{
-    Answer, Batch, Cmp, Command, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult, Pin, Store,
-    StoreError, Txn, encode_command, put,
+    Batch, Cmp, Command, CommandOutcome, Compare, KeySpace, LEVEL_PACKED, Machine, MemoryStore, Op, OpResult, Pin,
+    Store, StoreError, Txn, encode_command, put,
 };
 use proptest::prelude::*;
 
@@ -120,7 +120,7 @@ fn live(steps: &[Step]) -> (std::sync::Arc<MemoryStore>, Vec<State>) {
                 let before: i64 = state.get(&counter).map_or(0, |old| str::from_utf8(&old.0).unwrap().parse().unwrap());
                 let txn = Txn {
                     space: SPACE,
-                    compare: vec![Compare::Room { key: counter.clone(), add, max }],
+                    compare: vec![Compare::CounterFits { key: counter.clone(), add, max }],
                     then: vec![Op::Add { key: counter.clone(), add }],
                     otherwise: vec![],
                 };
@@ -180,7 +180,7 @@ fn check(machine: &Machine, states: &[State]) {
         );
     }
     assert_eq!(machine.digest(), machine.audit());
-    assert_eq!(machine.audit_quietly(SPACE), Some(true));
+    assert_eq!(machine.audit_concurrently(SPACE), Some(true));
 }
 
 fn restored(machine: &Machine) -> Machine {
@@ -193,9 +193,9 @@ fn from_pages(machine: &Machine, pin: Pin) -> Machine {
         pages.push(Bytes::from(page));
         Ok::<_, ()>(())
     };
-    machine.pages(&pin, keep).unwrap();
+    machine.write_pages(&pin, keep).unwrap();
     machine.unpin(pin);
-    Machine::restore(&pages, knarr_store::one_by_one).unwrap()
+    Machine::restore(&pages, knarr_store::run_sequentially).unwrap()
 }
 
 proptest! {
@@ -335,7 +335,7 @@ fn transactions_have_etcds_semantics() {
         run(vec![Op::Put { key: "l".into(), value: "v".into(), lease: 7 }]),
         Err(StoreError::LeaseNotFound { lease: 7 })
     );
-    assert_eq!(store.execute(&Command::LeaseGrant { lease: 7, seconds: 5 }), Ok(Answer::Done));
+    assert_eq!(store.execute(&Command::LeaseGrant { lease: 7, seconds: 5 }), Ok(CommandOutcome::Done));
     run(vec![Op::Put { key: "l".into(), value: "v".into(), lease: 7 }]).unwrap();
     store.execute(&Command::LeaseRevoke { lease: 7 }).unwrap();
     assert_eq!(store.machine().get(SPACE, b"l", None), Ok(None));

@@ -17,7 +17,7 @@ fn a_snapshot_restores_a_key_with_70_megabytes_of_history() {
         pages.push(Bytes::from(page));
         Ok::<_, ()>(())
     };
-    machine.pages(&pin, keep).unwrap();
+    machine.write_pages(&pin, keep).unwrap();
     machine.unpin(pin);
-    assert_eq!(Machine::restore(&pages, knarr_store::one_by_one).unwrap().digest(), machine.digest());
+    assert_eq!(Machine::restore(&pages, knarr_store::run_sequentially).unwrap().digest(), machine.digest());
 }

@@ -95,12 +95,12 @@ fn a_client_reads_what_spdystream_answered() {
 fn halves_close_one_by_one() {
     let (mut client, mut server) = (Session::new(Role::Client), Session::new(Role::Server));
     let stream = client.open(&Headers::from([("streamtype", "stdin")])).expect("ids are left");
-    assert!(client.data(stream, b"input"));
+    assert!(client.send_data(stream, b"input"));
     client.finish(stream);
-    assert!(!client.data(stream, b"late"), "nothing is sent after FIN");
+    assert!(!client.send_data(stream, b"late"), "nothing is sent after FIN");
     let events = server.receive(&client.output()).expect("valid frames");
     assert!(matches!(events.as_slice(), [Event::Open { .. }, Event::Data { .. }, Event::Fin { .. }]));
-    assert!(server.data(stream, b"output"), "the other half is still open");
+    assert!(server.send_data(stream, b"output"), "the other half is still open");
     server.finish(stream);
     assert_eq!(server.open_streams(), 0);
     let events = client.receive(&server.output()).expect("valid frames");
@@ -165,7 +165,7 @@ proptest! {
         let (mut client, mut server) = (Session::new(Role::Client), Session::new(Role::Server));
         for payload in &payloads {
             let stream = client.open(&headers).expect("ids are left");
-            client.data(stream, payload);
+            client.send_data(stream, payload);
             client.finish(stream);
         }
         let events = receive(&mut server, &client.output(), step);

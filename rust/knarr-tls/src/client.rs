@@ -10,7 +10,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys, RootCertStore, SignatureScheme};
 
-use crate::{check_dates_and_purpose, handshake, is_issued_by, marked_as_ca, parse, version_1};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca, parse_if_version_1};
 
 /// A chain with its private key, for any version of X.509. Errors: either is malformed, or they do not match.
 pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<CertifiedKey, Error> {
@@ -50,7 +50,7 @@ impl ClientVerifier {
         let Some((leaf, intermediates)) = chain.split_first() else { return false };
         let now = UnixTime::now();
         self.standard.verify_client_cert(leaf, intermediates, now).is_ok()
-            || version_1(leaf).or_else(|| marked_as_ca(leaf)).is_some_and(|leaf| {
+            || parse_if_version_1(leaf).or_else(|| parse_if_ca(leaf)).is_some_and(|leaf| {
                 check_dates_and_purpose(&leaf, now, |usage| usage.client_auth).is_ok()
                     && is_issued_by(&leaf, &self.authorities, self.algorithms.all)
             })

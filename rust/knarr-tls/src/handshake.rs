@@ -7,7 +7,7 @@ use rustls::crypto::{
 use rustls::pki_types::CertificateDer;
 use rustls::{CertificateError, DigitallySignedStruct, Error};
 
-use crate::{has_signed, version_1};
+use crate::{has_signed, parse_if_version_1};
 
 pub(crate) fn verify_tls12(
     message: &[u8],
@@ -16,7 +16,7 @@ pub(crate) fn verify_tls12(
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
     verify_tls12_signature(message, leaf, signed, algorithms).or_else(|error| {
-        let leaf = version_1(leaf).ok_or(error)?;
+        let leaf = parse_if_version_1(leaf).ok_or(error)?;
         match algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme) {
             Some((_, candidates)) if has_signed(&leaf, message, signed.signature(), candidates) => {
                 Ok(HandshakeSignatureValid::assertion())
@@ -33,7 +33,7 @@ pub(crate) fn verify_tls13(
     algorithms: &WebPkiSupportedAlgorithms,
 ) -> Result<HandshakeSignatureValid, Error> {
     verify_tls13_signature(message, leaf, signed, algorithms).or_else(|error| {
-        let leaf = version_1(leaf).ok_or(error)?;
+        let leaf = parse_if_version_1(leaf).ok_or(error)?;
         verify_tls13_signature_with_raw_key(message, &leaf.public_key().raw.into(), signed, algorithms)
     })
 }

@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::{check_dates_and_purpose, handshake, is_issued_by, marked_as_ca, parse};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca};
 
 /// Decides which servers a client trusts. A server always has to prove that it owns its certificate's key.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub struct ServerVerifier {
 
 impl ServerVerifier {
     /// Trusts these certificates, and those that they have signed. Errors: one of them is malformed.
-    pub fn trusting(trusted: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
+    pub fn with_roots(trusted: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         trusted.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;
         Ok(Self::new(Some(roots), trusted))
@@ -48,7 +48,7 @@ impl ServerVerifier {
     /// Rereads `file` at each handshake, so that a CA can be replaced while a client runs. The initial certificates are
     /// used while the file is missing or unusable.
     #[must_use]
-    pub fn following(self, file: PathBuf) -> Self {
+    pub fn with_ca_file(self, file: PathBuf) -> Self {
         Self { file: Some(file), ..self }
     }
 
@@ -56,7 +56,7 @@ impl ServerVerifier {
     fn reload(&self) -> Option<Self> {
         let pem = std::fs::read(self.file.as_ref()?).ok()?;
         let trusted: Vec<_> = CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().ok()?;
-        (!trusted.is_empty() && trusted != self.trusted).then(|| Self::trusting(trusted).ok())?
+        (!trusted.is_empty() && trusted != self.trusted).then(|| Self::with_roots(trusted).ok())?
     }
 
     fn new(roots: Option<RootCertStore>, trusted: Vec<CertificateDer<'static>>) -> Self {
@@ -79,7 +79,7 @@ impl ServerCertVerifier for ServerVerifier {
         }
         let parsed = ParsedCertificate::try_from(leaf)?;
         if self.trusted.iter().any(|trusted| trusted[..] == leaf[..])
-            || marked_as_ca(leaf).is_some_and(|leaf| is_issued_by(&leaf, &self.trusted, self.algorithms.all))
+            || parse_if_ca(leaf).is_some_and(|leaf| is_issued_by(&leaf, &self.trusted, self.algorithms.all))
         {
             check_dates_and_purpose(&parse(leaf)?, now, |usage| usage.server_auth)?;
         } else {

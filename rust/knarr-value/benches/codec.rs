@@ -149,6 +149,6 @@ fn main() {
         best("protobuf decode", bytes.len(), || drop(black_box(protobuf::decode(&types, id, &bytes).unwrap())));
         let document = yaml::to_string(&v);
         best("yaml parse", document.len(), || drop(black_box(yaml::parse_all(document.as_bytes()).unwrap())));
-        best("stored::of_value", n, || drop(black_box(stored::of_value("v1", &v, &[]))));
+        best("stored::of_value", n, || drop(black_box(stored::from_value("v1", &v, &[]))));
     }
 }

@@ -45,11 +45,11 @@ pub const FORMATS: &[(&str, Format)] = &[
     ("conditionReason", condition_reason),
 ];
 
-fn max_len(n: usize) -> String {
+fn max_len_error(n: usize) -> String {
     format!("must be no more than {n} characters")
 }
 
-fn regex(message: &str, expression: &str, examples: &[&str]) -> String {
+fn regex_error(message: &str, expression: &str, examples: &[&str]) -> String {
     let mut out = String::from(message);
     if examples.is_empty() {
         return format!("{out} (regex used for validation is '{expression}')");
@@ -67,12 +67,12 @@ fn regex(message: &str, expression: &str, examples: &[&str]) -> String {
     out
 }
 
-fn lower_alnum(b: u8) -> bool {
+fn is_lower_alnum(b: u8) -> bool {
     b.is_ascii_lowercase() || b.is_ascii_digit()
 }
 
 /// The first and last character match `edge`, the others `edge` or `inner`; not empty.
-fn framed(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
+fn has_edges(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     match (text.first(), text.last()) {
         (Some(first), Some(last)) => edge(*first) && edge(*last) && text.iter().all(|b| edge(*b) || inner.contains(b)),
         _ => false,
@@ -80,7 +80,7 @@ fn framed(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
 }
 
 fn is_label(text: &[u8]) -> bool {
-    framed(text, lower_alnum, b"-")
+    has_edges(text, is_lower_alnum, b"-")
 }
 
 fn is_subdomain(text: &str) -> bool {
@@ -88,19 +88,19 @@ fn is_subdomain(text: &str) -> bool {
 }
 
 fn is_qualified(text: &str) -> bool {
-    framed(text.as_bytes(), |b| b.is_ascii_alphanumeric(), b"-_.")
+    has_edges(text.as_bytes(), |b| b.is_ascii_alphanumeric(), b"-_.")
 }
 
 pub fn dns1123_label(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 63 {
-        out.push(max_len(63));
+        out.push(max_len_error(63));
     }
     if !is_label(value.as_bytes()) {
         if is_subdomain(value) {
             out.push("must not contain dots".into());
         } else {
-            out.push(regex(
+            out.push(regex_error(
                 "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character",
                 LABEL_1123,
                 &["my-name", "123-abc"],
@@ -113,10 +113,10 @@ pub fn dns1123_label(value: &str) -> Vec<String> {
 pub fn dns1123_subdomain(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 253 {
-        out.push(max_len(253));
+        out.push(max_len_error(253));
     }
     if !is_subdomain(value) {
-        out.push(regex(
+        out.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
             &format!("{LABEL_1123}(\\.{LABEL_1123})*"),
             &["example.com"],
@@ -129,11 +129,11 @@ pub fn dns1123_subdomain_underscore(value: &str) -> Vec<String> {
     const LABEL: &str = "_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
     let mut out = Vec::new();
     if value.len() > 253 {
-        out.push(max_len(253));
+        out.push(max_len_error(253));
     }
-    let one = |part: &[u8]| framed(part.strip_prefix(b"_").unwrap_or(part), lower_alnum, b"-_");
+    let one = |part: &[u8]| has_edges(part.strip_prefix(b"_").unwrap_or(part), is_lower_alnum, b"-_");
     if !value.as_bytes().split(|b| *b == b'.').all(one) {
-        out.push(regex(
+        out.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character",
             &format!("{LABEL}(\\.{LABEL})*"),
             &["example.com"],
@@ -145,10 +145,10 @@ pub fn dns1123_subdomain_underscore(value: &str) -> Vec<String> {
 pub fn dns1035_label(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 63 {
-        out.push(max_len(63));
+        out.push(max_len_error(63));
     }
     if !(is_label(value.as_bytes()) && value.as_bytes()[0].is_ascii_lowercase()) {
-        out.push(regex(
+        out.push(regex_error(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character",
             "[a-z]([-a-z0-9]*[a-z0-9])?",
             &["my-name", "abc-123"],
@@ -160,10 +160,10 @@ pub fn dns1035_label(value: &str) -> Vec<String> {
 fn wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 253 {
-        out.push(max_len(253));
+        out.push(max_len_error(253));
     }
     if !value.strip_prefix("*.").is_some_and(is_subdomain) {
-        out.push(regex(
+        out.push(regex_error(
             "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character",
             &format!("\\*\\.{LABEL_1123}(\\.{LABEL_1123})*"),
             &["*.example.com"],
@@ -192,7 +192,7 @@ pub fn qualified_name(value: &str) -> Vec<String> {
         (Some(_), Some(_)) => {
             out.push(format!(
                 "a qualified name {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
-                regex(MESSAGE, QUALIFIED, EXAMPLES)
+                regex_error(MESSAGE, QUALIFIED, EXAMPLES)
             ));
             return out;
         }
@@ -200,10 +200,10 @@ pub fn qualified_name(value: &str) -> Vec<String> {
     if name.is_empty() {
         out.push("name part must be non-empty".into());
     } else if name.len() > 63 {
-        out.push(format!("name part {}", max_len(63)));
+        out.push(format!("name part {}", max_len_error(63)));
     }
     if !is_qualified(name) {
-        out.push(format!("name part {}", regex(MESSAGE, QUALIFIED, EXAMPLES)));
+        out.push(format!("name part {}", regex_error(MESSAGE, QUALIFIED, EXAMPLES)));
     }
     out
 }
@@ -211,10 +211,10 @@ pub fn qualified_name(value: &str) -> Vec<String> {
 pub fn label_value(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 63 {
-        out.push(max_len(63));
+        out.push(max_len_error(63));
     }
     if !value.is_empty() && !is_qualified(value) {
-        out.push(regex(
+        out.push(regex_error(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
             &format!("({QUALIFIED})?"),
             &["MyValue", "my_value", "12345"],
@@ -230,14 +230,14 @@ pub fn c_identifier(value: &str) -> Vec<String> {
     if good {
         return Vec::new();
     }
-    vec![regex(
+    vec![regex_error(
         "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_'",
         "[A-Za-z_][A-Za-z0-9_]*",
         &["my_name", "MY_NAME", "MyName"],
     )]
 }
 
-fn backstep_prefix(value: &str, out: &mut Vec<String>) {
+fn check_backstep_prefix(value: &str, out: &mut Vec<String>) {
     match value {
         "." => out.push("must not be '.'".into()),
         ".." => out.push("must not be '..'".into()),
@@ -250,13 +250,13 @@ fn env_var_name(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     let inner = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_');
     if !(value.bytes().next().is_some_and(|b| inner(b) && !b.is_ascii_digit()) && value.bytes().all(inner)) {
-        out.push(regex(
+        out.push(regex_error(
             "a valid environment variable name must consist of alphabetic characters, digits, '_', '-', or '.', and must not start with a digit",
             "[-._a-zA-Z][-._a-zA-Z0-9]*",
             &["my.env-name", "MY_ENV.NAME", "MyEnvName1"],
         ));
     }
-    backstep_prefix(value, &mut out);
+    check_backstep_prefix(value, &mut out);
     out
 }
 
@@ -276,25 +276,25 @@ fn relaxed_env_var_name(value: &str) -> Vec<String> {
 fn config_map_key(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 253 {
-        out.push(max_len(253));
+        out.push(max_len_error(253));
     }
     if value.is_empty() || !value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'.' | b'_')) {
-        out.push(regex(
+        out.push(regex_error(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
             "[-._a-zA-Z0-9]+",
             &["key.name", "KEY_NAME", "key-name"],
         ));
     }
-    backstep_prefix(value, &mut out);
+    check_backstep_prefix(value, &mut out);
     out
 }
 
 fn port_name(value: &str) -> Vec<String> {
     let mut out = Vec::new();
     if value.len() > 15 {
-        out.push(max_len(15));
+        out.push(max_len_error(15));
     }
-    if value.is_empty() || !value.bytes().all(|b| lower_alnum(b) || b == b'-') {
+    if value.is_empty() || !value.bytes().all(|b| is_lower_alnum(b) || b == b'-') {
         out.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".into());
     }
     if !value.bytes().any(|b| b.is_ascii_lowercase()) {
@@ -313,7 +313,7 @@ fn http_header_name(value: &str) -> Vec<String> {
     if !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
         return Vec::new();
     }
-    vec![regex(
+    vec![regex_error(
         "a valid HTTP header must consist of alphanumeric characters or '-'",
         "[-A-Za-z0-9]+",
         &["X-Header-Name"],
@@ -325,7 +325,11 @@ pub fn percent(value: &str) -> Vec<String> {
     if !digits.is_empty() && digits.bytes().all(|b| b.is_ascii_digit()) {
         return Vec::new();
     }
-    vec![regex("a valid percent string must be a numeric string followed by an ending '%'", "[0-9]+%", &["1%", "93%"])]
+    vec![regex_error(
+        "a valid percent string must be a numeric string followed by an ending '%'",
+        "[0-9]+%",
+        &["1%", "93%"],
+    )]
 }
 
 /// A name that is valid between slashes of a URL (RBAC's names).
@@ -463,10 +467,10 @@ fn http_path_absolute(value: &str) -> Vec<String> {
 
 fn sysctl(value: &str) -> Vec<String> {
     const SEGMENT: &str = "[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
-    let one = |part: &[u8]| framed(part, lower_alnum, b"-_");
+    let one = |part: &[u8]| has_edges(part, is_lower_alnum, b"-_");
     let mut out = Vec::new();
     if value.len() > 253 {
-        out.push(max_len(253));
+        out.push(max_len_error(253));
     }
     let good = value.split('/').all(|part| part.as_bytes().split(|b| *b == b'.').all(one));
     if !good {
@@ -493,7 +497,7 @@ pub fn condition_reason(value: &str) -> Vec<String> {
     if fine {
         return Vec::new();
     }
-    vec![regex(
+    vec![regex_error(
         "a condition reason must start with alphabetic character, optionally followed by a string of alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'",
         "[A-Za-z]([A-Za-z0-9_,:]*[A-Za-z0-9_])?",
         &["my_name", "MY_NAME", "MyName", "ReasonA,ReasonB", "ReasonA:ReasonB"],

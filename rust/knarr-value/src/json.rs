@@ -48,7 +48,7 @@ impl Duplicates {
 
 /// The result of parsing a document.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Parsed {
+pub struct Document {
     pub value: Value,
     /// Paths of duplicate keys, like `spec.containers[0].name`; each once, in document order. The last value was kept.
     pub duplicates: Vec<String>,
@@ -56,7 +56,7 @@ pub struct Parsed {
     pub repeated: Vec<(usize, String)>,
 }
 
-impl Parsed {
+impl Document {
     /// The strict errors of the document in Kubernetes' words: `duplicate field "spec.replicas"`.
     pub fn strict_errors(&self) -> impl Iterator<Item = String> {
         self.duplicates.iter().map(|path| format!("duplicate field {}", crate::error::quote(path)))
@@ -66,22 +66,22 @@ impl Parsed {
 /// Parses one JSON document. Invalid UTF-8 and lone surrogates become U+FFFD, as in Go.
 ///
 /// Errors: [`Error::Json`] with encoding/json's text, [`Error::TooDeep`].
-pub fn parse(input: &[u8]) -> Result<Parsed, Error> {
+pub fn parse(input: &[u8]) -> Result<Document, Error> {
     let parsed = match std::str::from_utf8(input) {
-        Ok(text) => read::Reader::new(text).document(),
-        Err(_) => read::Reader::new(&String::from_utf8_lossy(input)).document(),
+        Ok(text) => read::Reader::new(text).read_document(),
+        Err(_) => read::Reader::new(&String::from_utf8_lossy(input)).read_document(),
     };
     parsed.map_err(|error| *error)
 }
 
 /// Parses the text of a stored object, which was written by [`write`].
-pub(crate) fn stored(text: &str) -> Result<Value, Error> {
-    Ok(read::Reader::stored(text).document().map_err(|error| *error)?.value)
+pub(crate) fn parse_stored(text: &str) -> Result<Value, Error> {
+    Ok(read::Reader::stored(text).read_document().map_err(|error| *error)?.value)
 }
 
 /// [`parse_stored`] without metadata.managedFields, which takes a quarter less time for a typical Pod.
-pub(crate) fn without_owners(text: &str) -> Result<Value, Error> {
-    Ok(read::Reader::stored(text).without_owners().document().map_err(|error| *error)?.value)
+pub(crate) fn parse_without_managed_fields(text: &str) -> Result<Value, Error> {
+    Ok(read::Reader::stored(text).skip_managed_fields().read_document().map_err(|error| *error)?.value)
 }
 
 /// [`parse`] for callers that ignore duplicates.
@@ -94,7 +94,7 @@ pub fn from_slice(input: &[u8]) -> Result<Value, Error> {
 ///
 /// A float that JSON cannot represent (NaN, infinities; no decoder here creates one) is written as null.
 pub fn write(value: &Value, out: &mut Vec<u8>) {
-    write::value(value, out);
+    write::write_value(value, out);
 }
 
 /// [`write`] into a new buffer.
@@ -106,17 +106,17 @@ pub fn to_vec(value: &Value) -> Vec<u8> {
 
 /// Appends a string in quotes, escaped as in [`write`].
 pub fn write_str(text: &str, out: &mut Vec<u8>) {
-    write::string(text, out);
+    write::write_string(text, out);
 }
 
 /// Appends a number in encoding/json's format for a float64.
 pub fn write_f64(number: f64, out: &mut Vec<u8>) {
-    write::float(number, out);
+    write::write_float(number, out);
 }
 
 /// Appends a JSON text indented by `indent` spaces per level, like Go's `json.MarshalIndent(v, "", "    ")` with 4.
 pub fn write_pretty(value: &Value, indent: usize, out: &mut Vec<u8>) {
-    write::pretty(value, indent, 0, out);
+    write::write_pretty(value, indent, 0, out);
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ mod value;
 pub mod yaml;
 
 pub use error::{Error, quote};
-pub use json::Parsed;
+pub use json::Document;
 pub use map::Map;
 pub use pattern::Pattern;
 pub use quantity::Quantity;

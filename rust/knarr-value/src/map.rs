@@ -80,7 +80,7 @@ impl Map {
     }
 
     /// A map of at most [`SMALL_MAX`] entries whose keys are known to differ.
-    pub(crate) fn of_distinct(entries: Vec<(Str, Value)>) -> Self {
+    pub(crate) fn from_distinct(entries: Vec<(Str, Value)>) -> Self {
         debug_assert!(entries.len() <= SMALL_MAX, "a large map has an index");
         Map(Repr::Small(entries))
     }

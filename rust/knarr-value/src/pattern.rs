@@ -41,12 +41,12 @@ impl Pattern {
 pub fn compile(pattern: &str, bytes_max: usize) -> Result<Regex, String> {
     let too_large = || format!("error parsing regexp: expression too large: `{pattern}`");
     let built = RegexBuilder::new(&translate(pattern)).size_limit(bytes_max).build();
-    built.map_err(|_| error(pattern).unwrap_or_else(too_large))
+    built.map_err(|_| syntax_error(pattern).unwrap_or_else(too_large))
 }
 
 /// Returns the syntax error that Go would report, with Go's text where possible.
-pub fn error(pattern: &str) -> Option<String> {
-    if let Some(said) = unlike_go(pattern) {
+pub fn syntax_error(pattern: &str) -> Option<String> {
+    if let Some(said) = go_only_error(pattern) {
         return Some(format!("error parsing regexp: {said}"));
     }
     let translated = translate(pattern);
@@ -77,7 +77,7 @@ pub fn error(pattern: &str) -> Option<String> {
 }
 
 /// Finds syntax that only Go rejects: nested repetition operators, counts above 1,000, and unknown escapes.
-fn unlike_go(pattern: &str) -> Option<String> {
+fn go_only_error(pattern: &str) -> Option<String> {
     const MAX: u32 = 1000;
     let chars: Vec<char> = pattern.chars().collect();
     let text = |from: usize, to: usize| chars[from..to].iter().collect::<String>();
@@ -111,7 +111,7 @@ fn unlike_go(pattern: &str) -> Option<String> {
             }
             ']' => in_class = false,
             '*' | '+' | '?' if !in_class => repeats_last = true,
-            '{' if !in_class && repeats(&chars[at..]) => {
+            '{' if !in_class && is_repetition(&chars[at..]) => {
                 at += chars[at..].iter().position(|c| *c == '}').unwrap_or(0) + 1;
                 let counts = text(begin + 1, at - 1);
                 if counts
@@ -146,11 +146,11 @@ pub fn translate(pattern: &str) -> String {
         match c {
             '\\' => {
                 is_class = chars.get(at).is_some_and(|next| "dDwWsSpP".contains(*next));
-                at = escape(&chars, at, in_class, &mut out);
+                at = translate_escape(&chars, at, in_class, &mut out);
             }
             // No range begins at a class, as in `[\w-.]`.
             '-' if in_class && follows_class && chars.get(at) != Some(&'-') => out.push_str("\\-"),
-            '[' if in_class => match named_class(&chars[at..]) {
+            '[' if in_class => match named_class_len(&chars[at..]) {
                 Some(length) => {
                     out.push('[');
                     out.extend(&chars[at..at + length]);
@@ -185,7 +185,7 @@ pub fn translate(pattern: &str) -> String {
                 out.push('\\');
                 out.push(c);
             }
-            '{' if !in_class && !repeats(&chars[at..]) => out.push_str("\\{"),
+            '{' if !in_class && !is_repetition(&chars[at..]) => out.push_str("\\{"),
             c => out.push(c),
         }
     }
@@ -193,14 +193,14 @@ pub fn translate(pattern: &str) -> String {
 }
 
 /// The length of `:alpha:]` after a bracket.
-fn named_class(rest: &[char]) -> Option<usize> {
+fn named_class_len(rest: &[char]) -> Option<usize> {
     let name = rest.strip_prefix(&[':'])?;
     let length = name.iter().take_while(|c| c.is_ascii_alphabetic() || **c == '^').count();
     (length > 0 && name[length..].starts_with(&[':', ']'])).then_some(length + 3)
 }
 
 /// Whether a brace is followed by `2}`, `2,}` or `2,3}`.
-fn repeats(rest: &[char]) -> bool {
+fn is_repetition(rest: &[char]) -> bool {
     let digits = |part: &[char]| part.iter().take_while(|c| c.is_ascii_digit()).count();
     let (least, rest) = rest.split_at(digits(rest));
     let rest = rest.strip_prefix(&[',']).map_or(rest, |most| &most[digits(most)..]);
@@ -208,7 +208,7 @@ fn repeats(rest: &[char]) -> bool {
 }
 
 /// Writes what follows a backslash; returns the position after it.
-fn escape(chars: &[char], at: usize, in_class: bool, out: &mut String) -> usize {
+fn translate_escape(chars: &[char], at: usize, in_class: bool, out: &mut String) -> usize {
     let Some(&c) = chars.get(at) else {
         out.push('\\');
         return at;
@@ -295,7 +295,7 @@ mod tests {
             (r"^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$", "*", true),
         ];
         for (pattern, text, expected) in cases {
-            assert_eq!(error(pattern), None, "{pattern}");
+            assert_eq!(syntax_error(pattern), None, "{pattern}");
             assert_eq!(Pattern::new(pattern).is_match(text), expected, "{pattern} {text}");
         }
     }
@@ -328,7 +328,7 @@ mod tests {
             (r"\8", r"invalid escape sequence: `\8`"),
         ];
         for (pattern, expected) in cases {
-            assert_eq!(error(pattern), Some(format!("error parsing regexp: {expected}")));
+            assert_eq!(syntax_error(pattern), Some(format!("error parsing regexp: {expected}")));
         }
     }
 }

@@ -38,7 +38,7 @@ pub enum UnknownFields {
 /// ignored.
 pub fn encode(types: &TypeTable, id: TypeId, value: &Value) -> Result<Vec<u8>> {
     let mut out = Vec::with_capacity(1024);
-    write::message(types, id, value, &mut out)?;
+    write::encode_message(types, id, value, &mut out)?;
     Ok(out)
 }
 
@@ -52,7 +52,7 @@ pub fn decode(types: &TypeTable, id: TypeId, bytes: &[u8]) -> Result<Value> {
 
 /// [`decode`], with a choice for unknown fields.
 pub fn decode_with(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: UnknownFields) -> Result<Value> {
-    read::message(types, id, bytes, unknown)
+    read::decode_message(types, id, bytes, unknown)
 }
 
 /// `runtime.Unknown`, borrowed: the contents of an envelope.
@@ -67,24 +67,24 @@ pub struct Unknown<'a> {
 
 /// Parses an envelope. Errors: [`Error::Protobuf`] if it is not one.
 pub fn unwrap(bytes: &[u8]) -> Result<Unknown<'_>> {
-    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| wire::bad("the message does not begin with k8s\\0"))?;
+    let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| wire::wire_error("the message does not begin with k8s\\0"))?;
     let mut unknown = Unknown { api_version: "", kind: "", raw: &[], content_encoding: "", content_type: "" };
     let mut r = Reader::new(rest);
-    while let Some((number, kind)) = r.tag()? {
+    while let Some((number, kind)) = r.read_tag()? {
         match number {
             1 => {
-                let mut meta = Reader::new(r.bytes(kind)?);
-                while let Some((number, kind)) = meta.tag()? {
+                let mut meta = Reader::new(r.read_bytes(kind)?);
+                while let Some((number, kind)) = meta.read_tag()? {
                     match number {
-                        1 => unknown.api_version = meta.text(kind)?,
-                        2 => unknown.kind = meta.text(kind)?,
+                        1 => unknown.api_version = meta.read_text(kind)?,
+                        2 => unknown.kind = meta.read_text(kind)?,
                         _ => meta.skip(kind)?,
                     }
                 }
             }
-            2 => unknown.raw = r.bytes(kind)?,
-            3 => unknown.content_encoding = r.text(kind)?,
-            4 => unknown.content_type = r.text(kind)?,
+            2 => unknown.raw = r.read_bytes(kind)?,
+            3 => unknown.content_encoding = r.read_text(kind)?,
+            4 => unknown.content_type = r.read_text(kind)?,
             _ => r.skip(kind)?,
         }
     }

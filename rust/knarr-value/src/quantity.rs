@@ -32,13 +32,13 @@ pub struct Quantity {
     format: Format,
 }
 
-fn wrong() -> Error {
+fn format_error() -> Error {
     // apimachinery's ErrFormatWrong.
     Error::Quantity(
         "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'".to_owned(),
     )
 }
-fn suffix() -> Error {
+fn suffix_error() -> Error {
     Error::Quantity("unable to parse quantity's suffix".to_owned())
 }
 
@@ -51,11 +51,11 @@ struct Parts<'a> {
     suffix: &'a str,
 }
 
-fn take(s: &str, pred: impl Fn(u8) -> bool) -> (&str, &str) {
+fn split_while(s: &str, pred: impl Fn(u8) -> bool) -> (&str, &str) {
     s.split_at(s.bytes().position(|b| !pred(b)).unwrap_or(s.len()))
 }
 
-fn parts(text: &str) -> Result<Parts<'_>> {
+fn split_parts(text: &str) -> Result<Parts<'_>> {
     let (positive, rest) = match text.as_bytes().first() {
         Some(b'-') => (false, &text[1..]),
         Some(b'+') => (true, &text[1..]),
@@ -66,22 +66,22 @@ fn parts(text: &str) -> Result<Parts<'_>> {
         // As in Kubernetes, only zeros or a lone sign parse as "0".
         return Ok(Parts { positive, num: "0", denom: "", suffix: "" });
     }
-    let (num, rest) = take(rest, |b| b.is_ascii_digit());
+    let (num, rest) = split_while(rest, |b| b.is_ascii_digit());
     let (denom, rest) = match rest.strip_prefix('.') {
-        Some(rest) => take(rest, |b| b.is_ascii_digit()),
+        Some(rest) => split_while(rest, |b| b.is_ascii_digit()),
         None => ("", rest),
     };
-    let (_, tail) = take(rest, |b| b"eEinumkKMGTP".contains(&b));
+    let (_, tail) = split_while(rest, |b| b"eEinumkKMGTP".contains(&b));
     let tail_sign = usize::from(matches!(tail.as_bytes().first(), Some(b'-' | b'+')));
-    let (_, junk) = take(&tail[tail_sign..], |b| b.is_ascii_digit());
+    let (_, junk) = split_while(&tail[tail_sign..], |b| b.is_ascii_digit());
     if !junk.is_empty() {
-        return Err(wrong());
+        return Err(format_error());
     }
     Ok(Parts { positive, num: if num.is_empty() { "0" } else { num }, denom, suffix: rest })
 }
 
 /// (power of 2, power of 10, format) of a suffix.
-fn interpret(s: &str) -> Result<(u32, i32, Format)> {
+fn parse_suffix(s: &str) -> Result<(u32, i32, Format)> {
     use Format::{BinarySi, DecimalExponent, DecimalSi};
     Ok(match s {
         "" => (0, 0, DecimalSi),
@@ -102,10 +102,10 @@ fn interpret(s: &str) -> Result<(u32, i32, Format)> {
         "Ei" => (60, 0, BinarySi),
         _ => match s.as_bytes() {
             [b'e' | b'E', _, ..] => {
-                let exponent = s[1..].parse::<i64>().map_err(|_| suffix())?;
+                let exponent = s[1..].parse::<i64>().map_err(|_| suffix_error())?;
                 (0, exponent.clamp(-100_000, 100_000) as i32, DecimalExponent)
             }
-            _ => return Err(suffix()),
+            _ => return Err(suffix_error()),
         },
     })
 }
@@ -172,10 +172,10 @@ impl Quantity {
     /// away from zero.
     pub fn parse(text: &str) -> Result<Self> {
         if text.is_empty() {
-            return Err(wrong());
+            return Err(format_error());
         }
-        let p = parts(text)?;
-        let (binary, decimal, mut format) = interpret(p.suffix)?;
+        let p = split_parts(text)?;
+        let (binary, decimal, mut format) = parse_suffix(p.suffix)?;
         if binary >= 50 && !text.bytes().any(|b| b.is_ascii_digit()) {
             // Kubernetes requires a number, except on its fast path, which reads `Ki` as 0Ki.
             return Err(Error::Quantity("unable to parse numeric part of quantity".to_owned()));
@@ -260,17 +260,17 @@ impl Quantity {
         self.nanos % NANOS == 0
     }
 
-    fn with(&self, other: &Self, nanos: i128) -> Self {
+    fn with_nanos(&self, other: &Self, nanos: i128) -> Self {
         // A zero gets the other's format, as in Kubernetes' Add and Sub.
         Quantity { nanos: saturate(nanos), format: if self.is_zero() { other.format } else { self.format } }
     }
 
     pub fn add(&self, other: &Self) -> Self {
-        self.with(other, self.nanos + other.nanos)
+        self.with_nanos(other, self.nanos + other.nanos)
     }
 
     pub fn sub(&self, other: &Self) -> Self {
-        self.with(other, self.nanos - other.nanos)
+        self.with_nanos(other, self.nanos - other.nanos)
     }
 
     pub fn mul(&self, n: i64) -> Self {
@@ -294,8 +294,8 @@ pub fn parse(text: &str) -> Result<Quantity> {
 pub fn canonicalize(text: &str) -> Result<Str> {
     let text = text.trim();
     let q = Quantity::parse(text)?;
-    let p = parts(text)?;
-    let (binary, decimal, format) = interpret(p.suffix)?;
+    let p = split_parts(text)?;
+    let (binary, decimal, format) = parse_suffix(p.suffix)?;
     let length = p.num.len() + p.denom.len();
     let last =
         |n: usize| p.num.bytes().chain(p.denom.bytes()).skip(length.saturating_sub(n)).map(|b| u32::from(b - b'0'));

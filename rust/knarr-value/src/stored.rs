@@ -21,7 +21,7 @@ use std::fmt::Display;
 /// The record formats, without and with an API version.
 const PLAIN: u8 = 1;
 const VERSIONED: u8 = 2;
-const FIXED: usize = 34;
+const FIXED_HEADER_BYTES: usize = 34;
 const DELETING: u8 = 1;
 const FINALIZERS: u8 = 2;
 
@@ -47,7 +47,7 @@ pub struct Header {
 /// 16 bytes for a uid. A UUID in canonical text is stored as its own bytes. Owners may have other uids; those are
 /// stored as a hash that is the same in all processes.
 pub fn uid_bytes(text: &str) -> [u8; 16] {
-    fn uuid(text: &[u8]) -> Option<[u8; 16]> {
+    fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
         let mut out = [0; 16];
         let (mut n, mut at) = (0, 0);
         while at < text.len() {
@@ -69,7 +69,7 @@ pub fn uid_bytes(text: &str) -> [u8; 16] {
         }
         (n == 16).then_some(out)
     }
-    uuid(text.as_bytes()).unwrap_or_else(|| {
+    parse_uuid(text.as_bytes()).unwrap_or_else(|| {
         // FNV-1a, 128 bits. It is stable, and it does not need to resist attacks: an owner's uid is chosen by a user
         // who may write the object anyway.
         let hash = text.bytes().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58du128, |h, b| {
@@ -89,15 +89,16 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend_from_slice(text.as_bytes());
 }
 
-fn position(n: usize) -> [u8; 4] {
+fn encode_offset(n: usize) -> [u8; 4] {
     // Bodies are limited far below 4 GiB (requests above 3 MiB are refused).
     u32::try_from(n).unwrap_or(u32::MAX).to_le_bytes()
 }
 
 /// Put header and JSON part together.
 pub fn encode(header: &Header, json: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(FIXED + 64 * (header.labels.len() + header.fields.len()) + json.len());
-    out.resize(FIXED, 0);
+    let mut out =
+        Vec::with_capacity(FIXED_HEADER_BYTES + 64 * (header.labels.len() + header.fields.len()) + json.len());
+    out.resize(FIXED_HEADER_BYTES, 0);
     out[0] = if header.version.is_empty() { PLAIN } else { VERSIONED };
     out[1] = if header.deleting { DELETING } else { 0 } | if header.finalizers { FINALIZERS } else { 0 };
     out[6..10].copy_from_slice(&header.hole.to_le_bytes());
@@ -110,18 +111,18 @@ pub fn encode(header: &Header, json: &[u8]) -> Vec<u8> {
         put_text(&mut out, v);
     }
     let at = out.len();
-    out[10..14].copy_from_slice(&position(at));
+    out[10..14].copy_from_slice(&encode_offset(at));
     for (k, v) in &header.fields {
         put_text(&mut out, k);
         put_text(&mut out, v);
     }
     let at = out.len();
-    out[14..18].copy_from_slice(&position(at));
+    out[14..18].copy_from_slice(&encode_offset(at));
     for owner in &header.owners {
         out.extend_from_slice(owner);
     }
     let at = out.len();
-    out[2..6].copy_from_slice(&position(at));
+    out[2..6].copy_from_slice(&encode_offset(at));
     out.extend_from_slice(json);
     out
 }
@@ -150,13 +151,13 @@ pub fn decode(bytes: &[u8]) -> Result<StoredRef<'_>> {
     }
     let (json_at, hole, fields_at, owners_at) = (number(2)?, number(6)?, number(10)?, number(14)?);
     let hole_at = json_at.saturating_add(hole);
-    if !(FIXED <= fields_at && fields_at <= owners_at && owners_at <= json_at && json_at <= hole_at) {
+    if !(FIXED_HEADER_BYTES <= fields_at && fields_at <= owners_at && owners_at <= json_at && json_at <= hole_at) {
         return Err(Error::Stored("positions out of order"));
     }
     if hole_at > bytes.len() || !(json_at - owners_at).is_multiple_of(16) {
         return Err(Error::Stored("positions beyond the end"));
     }
-    let mut header = Pairs(&bytes[FIXED..fields_at]);
+    let mut header = Pairs(&bytes[FIXED_HEADER_BYTES..fields_at]);
     let version = if format == Some(VERSIONED) { header.text().ok_or(Error::Stored("no version"))? } else { "" };
     let labels_at = fields_at - header.0.len();
     Ok(StoredRef { bytes, version, labels_at, fields_at, owners_at, json_at, hole_at })
@@ -208,11 +209,11 @@ impl<'a> StoredRef<'a> {
         uid
     }
 
-    pub fn deleting(&self) -> bool {
+    pub fn is_deleting(&self) -> bool {
         self.bytes[1] & DELETING != 0
     }
 
-    pub fn finalizers(&self) -> bool {
+    pub fn has_finalizers(&self) -> bool {
         self.bytes[1] & FINALIZERS != 0
     }
 
@@ -276,15 +277,15 @@ impl<'a> StoredRef<'a> {
     /// [`to_value`].
     pub fn to_value(&self, revision: impl Display) -> Result<Value> {
         let text = String::from_utf8(self.to_json(revision)).map_err(|_| Error::Stored("not UTF-8"))?;
-        json::stored(&text).map_err(|_| Error::Stored("not JSON"))
+        json::parse_stored(&text).map_err(|_| Error::Stored("not JSON"))
     }
 }
 
 /// [`to_value`] without metadata.managedFields, which often make up half of an object.
-pub fn to_value_without_owners(bytes: &[u8], revision: impl Display) -> Result<Value> {
+pub fn to_value_without_managed_fields(bytes: &[u8], revision: impl Display) -> Result<Value> {
     let text = decode(bytes)?.to_json(revision);
     let text = std::str::from_utf8(&text).map_err(|_| Error::Stored("not UTF-8"))?;
-    json::without_owners(text).map_err(|_| Error::Stored("not JSON"))
+    json::parse_without_managed_fields(text).map_err(|_| Error::Stored("not JSON"))
 }
 
 impl Labels for StoredRef<'_> {
@@ -344,7 +345,7 @@ fn write_json(value: &Value, out: &mut Vec<u8>) -> u32 {
 }
 
 /// Whether writing `new` over `old` would only add the version.
-pub fn same(old: &[u8], new: &[u8]) -> bool {
+pub fn has_same_content(old: &[u8], new: &[u8]) -> bool {
     if old == new {
         return true;
     }
@@ -356,7 +357,7 @@ pub fn same(old: &[u8], new: &[u8]) -> bool {
 
 /// Encodes a canonical object as a record, without kind, apiVersion and resourceVersion. `version` is the object's API
 /// version; it is empty while some members cannot read versioned records.
-pub fn of_value(version: &str, value: &Value, selectable: &[(Str, Str)]) -> Vec<u8> {
+pub fn from_value(version: &str, value: &Value, selectable: &[(Str, Str)]) -> Vec<u8> {
     let mut text = Vec::with_capacity(2048);
     let hole = write_json(value, &mut text);
     let list = |path: &[&str]| value.path(path).and_then(Value::as_list).unwrap_or(&[]);
@@ -400,7 +401,7 @@ mod tests {
 
     #[test]
     fn a_record_is_read_in_place() {
-        let bytes = of_value("v1", &pod(), &[("spec.nodeName".into(), "n<1>".into())]);
+        let bytes = from_value("v1", &pod(), &[("spec.nodeName".into(), "n<1>".into())]);
         let r = decode(&bytes).unwrap();
         assert_eq!(r.version(), "v1");
         assert_eq!(
@@ -412,7 +413,7 @@ mod tests {
         assert_eq!(r.field("spec.nodeName"), Some("n<1>"));
         assert_eq!(r.owners().len(), 2);
         assert_eq!(r.owners().next().unwrap()[0], 0xff);
-        assert!(r.finalizers() && !r.deleting());
+        assert!(r.has_finalizers() && !r.is_deleting());
         assert!(LabelSelector::parse("app=web,!zone").unwrap().matches(&r));
         let text = String::from_utf8(r.to_json(42)).unwrap();
         assert!(text.starts_with(
@@ -436,7 +437,7 @@ mod tests {
                 r#"{"metadata":{"resourceVersion":"7","generation":1}}"#,
             ),
         ] {
-            let bytes = of_value("v1", &value!({"metadata": metadata}), &[]);
+            let bytes = from_value("v1", &value!({"metadata": metadata}), &[]);
             assert_eq!(String::from_utf8(decode(&bytes).unwrap().to_json(7)).unwrap(), expected);
         }
     }
@@ -447,36 +448,36 @@ mod tests {
         expected.remove_path(&["kind"]);
         expected.remove_path(&["apiVersion"]);
         expected.set_path(&["metadata", "resourceVersion"], "9");
-        assert_eq!(to_value(&of_value("v1", &pod(), &[]), 9), Ok(expected));
+        assert_eq!(to_value(&from_value("v1", &pod(), &[]), 9), Ok(expected));
     }
 
     #[test]
     fn the_owners_of_fields_can_be_left_out() {
         let mut pod = pod();
         pod.set_path(&["spec", "managedFields"], "kept");
-        let expected = to_value(&of_value("v1", &pod, &[]), 9);
+        let expected = to_value(&from_value("v1", &pod, &[]), 9);
         for owners in [value!([]), value!([{"manager": "a]\"}", "fieldsV1": {"f:spec": {}, "k:{\"a\":1}": [1, null]}}])]
         {
             pod.set_path(&["metadata", "managedFields"], owners);
-            assert_eq!(to_value_without_owners(&of_value("v1", &pod, &[]), 9), expected);
+            assert_eq!(to_value_without_managed_fields(&from_value("v1", &pod, &[]), 9), expected);
         }
     }
 
     #[test]
     fn a_record_without_a_version_is_read_and_is_the_same() {
-        let (old, new) = (of_value("", &pod(), &[]), of_value("v1", &pod(), &[]));
+        let (old, new) = (from_value("", &pod(), &[]), from_value("v1", &pod(), &[]));
         let read = decode(&old).unwrap();
         assert_eq!((read.version(), read.label("app")), ("", Some("web")));
-        assert!(same(&old, &new) && same(&new, &new));
-        assert!(!same(&of_value("v2", &pod(), &[]), &new), "another version is another form");
+        assert!(has_same_content(&old, &new) && has_same_content(&new, &new));
+        assert!(!has_same_content(&from_value("v2", &pod(), &[]), &new), "another version is another form");
         let mut other = pod();
         other.set_path(&["metadata", "labels", "app"], "db");
-        assert!(!same(&old, &of_value("v1", &other, &[])));
+        assert!(!has_same_content(&old, &from_value("v1", &other, &[])));
     }
 
     #[test]
     fn a_field_that_the_header_lacks_is_found_in_the_object() {
-        let bytes = of_value("v1", &pod(), &[("spec.nodeName".into(), "".into())]);
+        let bytes = from_value("v1", &pod(), &[("spec.nodeName".into(), "".into())]);
         let read = decode(&bytes).unwrap();
         assert_eq!(read.selectable("spec.nodeName"), "", "what the header says counts");
         assert_eq!((&*read.selectable("metadata.generation"), &*read.selectable("spec.other")), ("1", ""));
@@ -506,7 +507,7 @@ mod tests {
             let owned = |p: Pairs<'_>| p.map(|(k, v)| (k.into(), v.into())).collect::<Vec<(Str, Str)>>();
             let back = Header {
                 version: r.version().into(), uid: r.uid(), labels: owned(r.labels()), owners: r.owners().collect(), fields: owned(r.fields()),
-                hole: r.json_before_hole().len() as u32, deleting: r.deleting(), finalizers: r.finalizers(),
+                hole: r.json_before_hole().len() as u32, deleting: r.is_deleting(), finalizers: r.has_finalizers(),
             };
             prop_assert_eq!(back, h);
             prop_assert_eq!(r.json(), &json[..]);
@@ -516,7 +517,7 @@ mod tests {
         fn arbitrary_bytes_do_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..80), cut in 0usize..300) {
             let mut bytes = bytes;
             for candidate in [{ if let Some(b) = bytes.first_mut() { *b = VERSIONED; } bytes }, {
-                let mut whole = of_value("v1", &pod(), &[]); whole.truncate(cut); whole
+                let mut whole = from_value("v1", &pod(), &[]); whole.truncate(cut); whole
             }] {
                 if let Ok(r) = decode(&candidate) {
                     let _ = (r.labels().count(), r.fields().count(), r.owners().len(), r.to_value(1));

@@ -13,7 +13,7 @@ pub struct Timestamp {
 }
 
 /// Days since 1970-01-01 of a civil date (Howard Hinnant, "chrono-compatible low-level date algorithms").
-fn days(year: i64, month: i64, day: i64) -> i64 {
+fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     let y = if month <= 2 { year - 1 } else { year };
     let era = y.div_euclid(400);
     let yoe = y.rem_euclid(400);
@@ -68,12 +68,12 @@ struct Parser<'a> {
 }
 
 impl Parser<'_> {
-    fn cannot(&self, rest: &str, part: &str) -> Error {
+    fn parse_error(&self, rest: &str, part: &str) -> Error {
         let q = crate::error::quote;
         Error::Time(format!("parsing time {} as {}: cannot parse {} as {}", q(self.text), q(LAYOUT), q(rest), q(part)))
     }
 
-    fn range(&self, what: &str) -> Error {
+    fn range_error(&self, what: &str) -> Error {
         Error::Time(format!("parsing time {}: {what} out of range", crate::error::quote(self.text)))
     }
 
@@ -81,40 +81,40 @@ impl Parser<'_> {
         self.text.get(self.at..).unwrap_or("")
     }
 
-    fn number(&mut self, width: usize, part: &str) -> Result<i64> {
+    fn read_number(&mut self, width: usize, part: &str) -> Result<i64> {
         let digits = self.rest().as_bytes().get(..width).filter(|d| d.iter().all(u8::is_ascii_digit));
         let n = digits.map(|d| d.iter().fold(0, |n, b| n * 10 + i64::from(b - b'0')));
-        let n = n.ok_or_else(|| self.cannot(self.rest(), part))?;
+        let n = n.ok_or_else(|| self.parse_error(self.rest(), part))?;
         self.at += width;
         Ok(n)
     }
 
-    fn literal(&mut self, c: &str) -> Result<()> {
+    fn expect(&mut self, c: &str) -> Result<()> {
         if !self.rest().starts_with(c) {
-            return Err(self.cannot(self.rest(), c));
+            return Err(self.parse_error(self.rest(), c));
         }
         self.at += 1;
         Ok(())
     }
 
     fn run(mut self) -> Result<Timestamp> {
-        let year = self.number(4, "2006")?;
-        self.literal("-")?;
-        let month = self.number(2, "01")?;
+        let year = self.read_number(4, "2006")?;
+        self.expect("-")?;
+        let month = self.read_number(2, "01")?;
         if !(1..=12).contains(&month) {
-            return Err(self.range("month"));
+            return Err(self.range_error("month"));
         }
-        self.literal("-")?;
-        let day = self.number(2, "02")?;
-        self.literal("T")?;
-        let hour = self.number(2, "15")?;
-        self.literal(":")?;
-        let minute = self.number(2, "04")?;
-        self.literal(":")?;
-        let second = self.number(2, "05")?;
+        self.expect("-")?;
+        let day = self.read_number(2, "02")?;
+        self.expect("T")?;
+        let hour = self.read_number(2, "15")?;
+        self.expect(":")?;
+        let minute = self.read_number(2, "04")?;
+        self.expect(":")?;
+        let second = self.read_number(2, "05")?;
         for (bad, what) in [(hour > 23, "hour"), (minute > 59, "minute"), (second > 59, "second")] {
             if bad {
-                return Err(self.range(what));
+                return Err(self.range_error(what));
             }
         }
         let mut nanos = 0u32;
@@ -133,11 +133,11 @@ impl Parser<'_> {
             Some(sign @ (b'+' | b'-')) => {
                 self.at += 1;
                 let layout = "Z07:00";
-                let hours = self.number(2, layout).map_err(|_| self.cannot(&zone, layout))?;
-                self.literal(":").map_err(|_| self.cannot(&zone, layout))?;
-                let minutes = self.number(2, layout).map_err(|_| self.cannot(&zone, layout))?;
+                let hours = self.read_number(2, layout).map_err(|_| self.parse_error(&zone, layout))?;
+                self.expect(":").map_err(|_| self.parse_error(&zone, layout))?;
+                let minutes = self.read_number(2, layout).map_err(|_| self.parse_error(&zone, layout))?;
                 if hours > 24 || minutes >= 60 {
-                    return Err(self.range(if hours > 24 {
+                    return Err(self.range_error(if hours > 24 {
                         "time zone offset hour"
                     } else {
                         "time zone offset minute"
@@ -145,16 +145,16 @@ impl Parser<'_> {
                 }
                 offset = (hours * 60 + minutes) * 60 * if *sign == b'-' { -1 } else { 1 };
             }
-            _ => return Err(self.cannot(&zone, "Z07:00")),
+            _ => return Err(self.parse_error(&zone, "Z07:00")),
         }
         if !self.rest().is_empty() {
             let q = crate::error::quote;
             return Err(Error::Time(format!("parsing time {}: extra text: {}", q(self.text), q(self.rest()))));
         }
         if day < 1 || day > month_days(year, month) {
-            return Err(self.range("day"));
+            return Err(self.range_error("day"));
         }
-        let seconds = days(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset;
+        let seconds = days_from_civil(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset;
         Ok(Timestamp { seconds, nanos })
     }
 }

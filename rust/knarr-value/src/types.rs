@@ -201,10 +201,10 @@ impl TypeTable {
     ///
     /// Errors: [`Error::Table`] if it is damaged or has another format.
     pub fn load(bytes: &[u8]) -> Result<Self> {
-        load::table(bytes)
+        load::parse_table(bytes)
     }
 
-    fn of(base: Option<Arc<TypeTable>>, types: Vec<Type>) -> Result<Self> {
+    fn build(base: Option<Arc<TypeTable>>, types: Vec<Type>) -> Result<Self> {
         let base_len = base.as_ref().map_or(0, |b| b.len() as u32);
         let mut table = TypeTable { base, base_len, types, names: HashMap::default() };
         for (i, t) in table.types.iter_mut().enumerate() {
@@ -219,25 +219,25 @@ impl TypeTable {
 
     /// Check that all ids in shapes and all protobuf positions exist, because `get` relies on it.
     fn check(&self) -> Result<()> {
-        fn ids(shape: &Shape, f: &mut impl FnMut(TypeId)) {
+        fn visit_ids(shape: &Shape, f: &mut impl FnMut(TypeId)) {
             match shape {
                 Shape::Struct(id) | Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id) => f(*id),
-                Shape::List(inner) | Shape::Map(inner) => ids(inner, f),
+                Shape::List(inner) | Shape::Map(inner) => visit_ids(inner, f),
                 _ => {}
             }
         }
-        fn wire(items: &[WireItem], len: usize) -> bool {
+        fn is_valid_wire(items: &[WireItem], len: usize) -> bool {
             items.iter().all(|item| match item {
                 WireItem::Field(i) => (*i as usize) < len,
-                WireItem::Nested(number, inner) => *number > 0 && wire(inner, len),
+                WireItem::Nested(number, inner) => *number > 0 && is_valid_wire(inner, len),
             })
         }
         let mut good = true;
         for t in &self.types {
             for field in &t.fields {
-                ids(&field.shape, &mut |id| good &= (id.0 as usize) < self.len());
+                visit_ids(&field.shape, &mut |id| good &= (id.0 as usize) < self.len());
             }
-            if !good || !wire(&t.wire, t.fields.len()) {
+            if !good || !is_valid_wire(&t.wire, t.fields.len()) {
                 return Err(Error::Table(format!("type {} refers to what is not there", t.name)));
             }
         }
@@ -247,7 +247,7 @@ impl TypeTable {
     /// This table with more types, which may refer to each other: the i-th of them becomes `TypeId(self.len() + i)`. If
     /// a name already exists, [`TypeTable::id`] returns the new type.
     pub fn extend(self: &Arc<Self>, types: Vec<Type>) -> Result<TypeTable> {
-        TypeTable::of(Some(Arc::clone(self)), types)
+        TypeTable::build(Some(Arc::clone(self)), types)
     }
 
     pub fn len(&self) -> usize {

@@ -15,7 +15,7 @@ mod write;
 
 use std::borrow::Cow;
 
-use crate::{Error, Parsed, Value};
+use crate::{Document, Error, Value};
 pub use read::Step;
 pub use tree::{Content, Node};
 
@@ -26,17 +26,17 @@ pub const COPIED_BYTES_BASE: usize = 8 << 20;
 pub const COPIED_BYTES_PER_BYTE: usize = 16;
 
 /// Parses all documents of a stream; empty ones are left out (`---` twice, only comments). Duplicate keys are reported
-/// in [`Parsed::duplicates`] as paths; the last value is kept.
+/// in [`Document::duplicates`] as paths; the last value is kept.
 ///
 /// Errors: [`Error::Yaml`] with line and column, [`Error::TooDeep`].
-pub fn parse_all(input: &[u8]) -> Result<Vec<Parsed>, Error> {
-    nodes(input)?.iter().map(Node::read).collect()
+pub fn parse_all(input: &[u8]) -> Result<Vec<Document>, Error> {
+    parse_nodes(input)?.iter().map(Node::read).collect()
 }
 
 /// The syntax trees of the documents that are not empty. The input is UTF-8, or UTF-16 with a byte order mark.
 ///
 /// Errors: like [`parse_all`].
-pub fn nodes(input: &[u8]) -> Result<Vec<Node>, Error> {
+pub fn parse_nodes(input: &[u8]) -> Result<Vec<Node>, Error> {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         let units: Option<Vec<u16>> = bytes.chunks(2).map(|pair| pair.try_into().ok().map(unit)).collect();
         units.and_then(|units| String::from_utf16(&units).ok()).map(Cow::Owned).ok_or("input is not UTF-16")
@@ -47,7 +47,7 @@ pub fn nodes(input: &[u8]) -> Result<Vec<Node>, Error> {
         _ => std::str::from_utf8(input).map(Cow::Borrowed).map_err(|_| "input is not UTF-8"),
     };
     let text = text.map_err(|message| Error::Yaml { message: message.to_owned(), line: 0, column: 0 })?;
-    let mut roots = tree::documents(&text)?;
+    let mut roots = tree::parse_documents(&text)?;
     roots.retain(|root| !root.is_null());
     Ok(roots)
 }
@@ -55,7 +55,7 @@ pub fn nodes(input: &[u8]) -> Result<Vec<Node>, Error> {
 /// Appends one document in the format of `kubectl get -o yaml`: sorted keys, lists not indented, long texts folded at
 /// 80 columns.
 pub fn write(value: &Value, out: &mut String) {
-    write::document(value, out);
+    write::write_document(value, out);
 }
 
 /// [`write`] into a new string.

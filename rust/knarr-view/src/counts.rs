@@ -52,7 +52,7 @@ impl Counts {
     }
 
     /// Whether a change that leaves the slots in `same` unchanged has no effect here.
-    pub fn unmoved(&self, same: &[usize]) -> bool {
+    pub fn is_unaffected(&self, same: &[usize]) -> bool {
         same.contains(&OWNERS) && self.slots.iter().all(|slot| same.contains(slot))
     }
 
@@ -60,7 +60,7 @@ impl Counts {
         std::iter::once(record.namespace).chain(self.slots.iter().map(|&slot| record.slots[slot])).collect()
     }
 
-    pub fn enter(&mut self, pool: &Pool, record: &Record) {
+    pub fn add(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
         let group = self.group_of(record);
         if !self.of.contains_key(controller) {
@@ -71,7 +71,7 @@ impl Counts {
         }
     }
 
-    pub fn leave(&mut self, pool: &Pool, record: &Record) {
+    pub fn remove(&mut self, pool: &Pool, record: &Record) {
         let Some(controller) = controller(pool, record) else { return };
         let group = self.group_of(record);
         let Some(groups) = self.of.get_mut(controller) else { return };

@@ -34,7 +34,7 @@ impl Feed {
     }
 
     /// Applies one page of a list.
-    pub fn page(&self, body: &[u8]) -> Result<Page, Error> {
+    pub fn apply_page(&self, body: &[u8]) -> Result<Page, Error> {
         let (page, batch) = self.projection.parse_list(body)?;
         self.view().apply(batch);
         Ok(page)
@@ -44,7 +44,7 @@ impl Feed {
     pub fn finish(&self, revision: &str) {
         let mut view = self.view();
         view.finish();
-        view.reached(revision.parse().unwrap_or(0));
+        view.set_revision(revision.parse().unwrap_or(0));
     }
 
     /// Discards the partial event of the previous watch.
@@ -53,7 +53,7 @@ impl Feed {
     }
 
     /// Applies the complete lines in a chunk of a watch and buffers the rest. Returns the newest revision, or 0.
-    pub fn chunk(&self, body: &[u8]) -> Result<u64, Error> {
+    pub fn apply_chunk(&self, body: &[u8]) -> Result<u64, Error> {
         let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(end) = body.iter().rposition(|&byte| byte == b'\n') else {
             if rest.len() + body.len() > EVENT_BYTES_MAX {

@@ -29,7 +29,7 @@ mod view;
 pub use counts::Group;
 pub use feed::Feed;
 pub use ownership::Ownership;
-pub use path::{Batch, Change, Draft, Kind, Page, Projection};
+pub use path::{Batch, Change, FieldRanges, Kind, Page, Projection};
 pub use pool::{Atom, Labels, Owner, Pool};
 pub use record::Record;
 pub use selector::Selector;

@@ -29,7 +29,7 @@ const DELETED_PATH: &str = "metadata.deletionTimestamp";
 const FINALIZERS_PATH: &str = "metadata.finalizers";
 
 /// One kind, whose objects may be owners and dependents.
-struct Member {
+struct TrackedKind {
     view: Arc<Mutex<View>>,
     group: Box<str>,
     kind: Box<str>,
@@ -49,23 +49,23 @@ struct Siblings {
 /// Tracks owners and dependents across the views of all kinds.
 #[derive(Default)]
 pub struct Ownership {
-    members: Vec<Option<Member>>,
+    members: Vec<Option<TrackedKind>>,
 }
 
-impl Member {
+impl TrackedKind {
     fn lock(&self) -> MutexGuard<'_, View> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn dying(&self, record: &Record) -> bool {
+    fn is_deleting(&self, record: &Record) -> bool {
         !record.slots[self.deletion_slot].is_absent()
     }
 
     /// Whether the record has one of these finalizers.
-    fn held_by(&self, view: &View, record: &Record, finalizers: &[&str]) -> bool {
+    fn has_finalizer(&self, view: &View, record: &Record, finalizers: &[&str]) -> bool {
         let text = view.pool().text(record.slots[self.finalizers_slot]);
         let mut found = false;
-        let outcome = Cursor::new(text).elements(|at| {
+        let outcome = Cursor::new(text).for_each_element(|at| {
             found |= finalizers.contains(&&*text_of(&text[at.skip()?]));
             Ok(())
         });
@@ -76,14 +76,20 @@ impl Member {
 impl Ownership {
     /// Adds a kind; all its objects count as changed. Returns its number. Errors: the view does not store finalizers
     /// and deletions.
-    pub fn join(&mut self, view: Arc<Mutex<View>>, group: &str, kind: &str, namespaced: bool) -> Result<usize, Error> {
+    pub fn add_kind(
+        &mut self,
+        view: Arc<Mutex<View>>,
+        group: &str,
+        kind: &str,
+        namespaced: bool,
+    ) -> Result<usize, Error> {
         let [deletion_slot, finalizers_slot] = {
             let mut view = view.lock().unwrap_or_else(PoisonError::into_inner);
             let slots = view.slots(&[DELETED_PATH, FINALIZERS_PATH])?;
-            view.touch([slots[0], slots[1], OWNERS]);
+            view.track_ownership([slots[0], slots[1], OWNERS]);
             [slots[0], slots[1]]
         };
-        self.members.push(Some(Member {
+        self.members.push(Some(TrackedKind {
             view,
             group: group.into(),
             kind: kind.into(),
@@ -95,9 +101,9 @@ impl Ownership {
     }
 
     /// Removes a kind that is no longer served.
-    pub fn part(&mut self, number: usize) {
+    pub fn remove_kind(&mut self, number: usize) {
         if let Some(member) = self.members.get_mut(number).and_then(Option::take) {
-            member.lock().leave_untouched();
+            member.lock().stop_tracking_ownership();
         }
     }
 
@@ -109,14 +115,14 @@ impl Ownership {
         let mut families: HashMap<(Atom, Atom), Siblings, FixedState> = HashMap::default();
         let left = {
             let mut view = member.lock();
-            let touched = view.take_touched();
+            let touched = view.take_ownership_changes();
             for uid in touched.objects {
                 let Some(record) = view.by_uid(&uid) else {
                     gone.insert(uid);
                     continue;
                 };
-                if member.dying(record) {
-                    if member.held_by(&view, record, &[ORPHAN, FOREGROUND]) {
+                if member.is_deleting(record) {
+                    if member.has_finalizer(&view, record, &[ORPHAN, FOREGROUND]) {
                         told.insert(uid);
                     }
                     continue;
@@ -132,10 +138,10 @@ impl Ownership {
                     families.entry(key).or_insert_with(first).uids.push(uid);
                 }
             }
-            touched.left
+            touched.former_owners
         };
         for family in families.into_values() {
-            if !family.owners.iter().all(|owner| self.lives(owner, &family.namespace)) {
+            if !family.owners.iter().all(|owner| self.is_live_owner(owner, &family.namespace)) {
                 told.extend(family.uids);
             }
         }
@@ -144,7 +150,9 @@ impl Ownership {
             told.extend(gone.iter().filter(|uid| view.owned_by(uid).next().is_some()).cloned());
             let waits = |uid: &&Uid| {
                 let found = view.by_uid(uid);
-                found.is_some_and(|record| other.dying(record) && other.held_by(&view, record, &[FOREGROUND]))
+                found.is_some_and(|record| {
+                    other.is_deleting(record) && other.has_finalizer(&view, record, &[FOREGROUND])
+                })
             };
             told.extend(left.iter().filter(waits).cloned());
         }
@@ -152,23 +160,23 @@ impl Ownership {
     }
 
     /// Whether an owner exists and is not being deleted: in the dependent's namespace, or cluster-scoped.
-    fn lives(&self, owner: &Owner, namespace: &str) -> bool {
+    fn is_live_owner(&self, owner: &Owner, namespace: &str) -> bool {
         let group = owner.api_version.rsplit_once('/').map_or("", |(group, _)| group);
-        let kind = |member: &&Member| *member.kind == *owner.kind && *member.group == *group;
+        let kind = |member: &&TrackedKind| *member.kind == *owner.kind && *member.group == *group;
         let Some(member) = self.members.iter().flatten().find(kind) else { return false };
         if member.namespaced && namespace.is_empty() {
             return false; // namespaced objects cannot own cluster-scoped ones
         }
         let view = member.lock();
         let found = view.get(if member.namespaced { namespace } else { "" }, &owner.name);
-        found.is_some_and(|record| record.uid == owner.uid && !member.dying(record))
+        found.is_some_and(|record| record.uid == owner.uid && !member.is_deleting(record))
     }
 }
 
 impl Drop for Ownership {
     fn drop(&mut self) {
         for number in 0..self.members.len() {
-            self.part(number);
+            self.remove_kind(number);
         }
     }
 }

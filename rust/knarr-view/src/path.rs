@@ -17,13 +17,13 @@ use crate::scan::{Cursor, text_of};
 /// The slots of every projection; the declared fields follow.
 pub(crate) const LABELS: usize = 0;
 pub(crate) const OWNERS: usize = 1;
-pub(crate) const FIXED: usize = 2;
+pub(crate) const FIXED_SLOTS: usize = 2;
 // The slots of identity fields, which a record stores outside its atoms.
 const NAME: usize = 0;
 const NAMESPACE: usize = 1;
 const UID: usize = 2;
 const REVISION: usize = 3;
-const IDENTITY: usize = 4;
+const IDENTITY_SLOTS: usize = 4;
 
 #[derive(Debug, Default)]
 struct Node {
@@ -53,15 +53,15 @@ pub enum Kind {
 
 /// The text ranges of one object's fields; an empty range means absent.
 #[derive(Debug)]
-pub struct Draft {
-    identity: [Range<usize>; IDENTITY],
+pub struct FieldRanges {
+    identity: [Range<usize>; IDENTITY_SLOTS],
     pub(crate) slots: Box<[Range<usize>]>,
 }
 
 #[derive(Debug)]
 pub struct Change {
     pub kind: Kind,
-    pub draft: Draft,
+    pub draft: FieldRanges,
 }
 
 /// Changes, with the bytes that they refer to.
@@ -85,7 +85,7 @@ impl Batch {
     }
 }
 
-impl Draft {
+impl FieldRanges {
     pub(crate) fn name<'t>(&self, text: &'t [u8]) -> std::borrow::Cow<'t, str> {
         text_of(&text[self.identity[NAME].clone()])
     }
@@ -108,7 +108,7 @@ impl Projection {
         for path in ["metadata.labels", "metadata.ownerReferences"].iter().chain(paths) {
             if projection.slot(path).is_none() {
                 let slot = projection.paths.len();
-                projection.add(path, slot + IDENTITY)?;
+                projection.add(path, slot + IDENTITY_SLOTS)?;
                 projection.paths.push((*path).to_owned());
             }
         }
@@ -170,19 +170,19 @@ impl Projection {
         Ok(())
     }
 
-    fn draft(&self, text: &[u8], cursor: &mut Cursor<'_>) -> Result<Draft, Error> {
-        let mut ranges = vec![0..0; IDENTITY + self.paths.len()];
+    fn scan_object(&self, text: &[u8], cursor: &mut Cursor<'_>) -> Result<FieldRanges, Error> {
+        let mut ranges = vec![0..0; IDENTITY_SLOTS + self.paths.len()];
         walk(&self.root, text, cursor, &mut ranges)?;
-        let slots = ranges.split_off(IDENTITY).into_boxed_slice();
-        let identity = <[Range<usize>; IDENTITY]>::try_from(ranges).unwrap_or_default();
-        Ok(Draft { identity, slots })
+        let slots = ranges.split_off(IDENTITY_SLOTS).into_boxed_slice();
+        let identity = <[Range<usize>; IDENTITY_SLOTS]>::try_from(ranges).unwrap_or_default();
+        Ok(FieldRanges { identity, slots })
     }
 
     /// Parses one list response: `{"metadata":{...},"items":[...]}`, with the members in any order.
     pub fn parse_list(&self, body: &[u8]) -> Result<(Page, Batch), Error> {
         let (mut page, mut changes) = (Page::default(), Vec::new());
-        Cursor::new(body).members(|key, at| match key {
-            b"metadata" if at.peek() == b'{' => at.members(|key, at| {
+        Cursor::new(body).for_each_member(|key, at| match key {
+            b"metadata" if at.peek() == b'{' => at.for_each_member(|key, at| {
                 let value = text_of(&body[at.skip()?]).into_owned();
                 match key {
                     b"resourceVersion" => page.resource_version = value,
@@ -191,14 +191,14 @@ impl Projection {
                 }
                 Ok(())
             }),
-            b"items" if at.peek() == b'[' => at.elements(|at| {
-                changes.push(Change { kind: Kind::Put, draft: self.draft(body, at)? });
+            b"items" if at.peek() == b'[' => at.for_each_element(|at| {
+                changes.push(Change { kind: Kind::Put, draft: self.scan_object(body, at)? });
                 Ok(())
             }),
             _ => at.skip().map(drop),
         })?;
         for change in &changes {
-            checked(&change.draft, body)?;
+            check_identity(&change.draft, body)?;
         }
         Ok((page, Batch { text: body.into(), changes }))
     }
@@ -210,13 +210,13 @@ impl Projection {
         let mut cursor = Cursor::new(lines);
         while cursor.peek() != 0 {
             let (mut kind, mut object) = (None, None);
-            cursor.members(|key, at| {
+            cursor.for_each_member(|key, at| {
                 match key {
                     b"type" => kind = Some(&lines[at.skip()?]),
                     b"object" => {
                         let mut ahead = *at;
                         let range = at.skip()?;
-                        object = Some((self.draft(lines, &mut ahead), range));
+                        object = Some((self.scan_object(lines, &mut ahead), range));
                     }
                     _ => {
                         at.skip()?;
@@ -236,7 +236,7 @@ impl Projection {
             };
             let draft = draft?;
             if kind != Kind::Bookmark {
-                checked(&draft, lines)?;
+                check_identity(&draft, lines)?;
             }
             changes.push(Change { kind, draft });
         }
@@ -244,7 +244,7 @@ impl Projection {
     }
 }
 
-fn checked(draft: &Draft, text: &[u8]) -> Result<(), Error> {
+fn check_identity(draft: &FieldRanges, text: &[u8]) -> Result<(), Error> {
     let missing = |missing| Err(Error::Metadata { missing });
     if draft.identity[NAME].is_empty() {
         return missing("name");
@@ -284,18 +284,18 @@ fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<u
     let start = cursor.offset();
     if first == b'{' && !node.items.is_empty() {
         let (mut ahead, mut again) = (*cursor, *cursor);
-        if let Some(below) = chosen(node, text, &mut ahead)? {
+        if let Some(below) = match_filter(node, text, &mut ahead)? {
             walk(below, text, &mut again, ranges)?;
         }
     }
     if first == b'{' && !node.fields.is_empty() {
-        cursor.members(|key, at| match node.fields.iter().find(|(known, _)| **known == *key) {
+        cursor.for_each_member(|key, at| match node.fields.iter().find(|(known, _)| **known == *key) {
             Some((_, below)) => walk(below, text, at, ranges),
             None => at.skip().map(drop),
         })?;
     } else if let Some(below) = node.max.as_deref().filter(|_| first == b'[') {
         let mut best = ranges.to_vec();
-        cursor.elements(|at| {
+        cursor.for_each_element(|at| {
             let mut found = vec![0..0; ranges.len()];
             walk(below, text, at, &mut found)?;
             for (best, found) in best.iter_mut().zip(found) {
@@ -307,9 +307,9 @@ fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<u
         })?;
         ranges.clone_from_slice(&best);
     } else if first == b'[' && !node.items.is_empty() {
-        cursor.elements(|at| {
+        cursor.for_each_element(|at| {
             let mut again = *at;
-            match chosen(node, text, at)? {
+            match match_filter(node, text, at)? {
                 Some(below) => walk(below, text, &mut again, ranges),
                 None => Ok(()),
             }
@@ -325,9 +325,9 @@ fn walk(node: &Node, text: &[u8], cursor: &mut Cursor<'_>, ranges: &mut [Range<u
 }
 
 /// Scans an object and returns the trie node of the first `[member=value]` filter that it matches.
-fn chosen<'n>(node: &'n Node, text: &[u8], cursor: &mut Cursor<'_>) -> Result<Option<&'n Node>, Error> {
+fn match_filter<'n>(node: &'n Node, text: &[u8], cursor: &mut Cursor<'_>) -> Result<Option<&'n Node>, Error> {
     let mut chosen = None;
-    cursor.members(|key, at| {
+    cursor.for_each_member(|key, at| {
         let value = &text[at.skip()?];
         if chosen.is_none() {
             chosen = node.items.iter().find(|(m, v, _)| **m == *key && text_of(value) == **v);
@@ -347,8 +347,10 @@ mod tests {
         let (page, batch) = projection.parse_list(list.as_bytes()).expect("list");
         assert_eq!(page, Page { resource_version: "7".into(), continue_token: "c".into() });
         let slots = &batch.changes[0].draft.slots;
-        let found: Vec<_> =
-            slots[FIXED..].iter().map(|r| std::str::from_utf8(&list.as_bytes()[r.clone()]).expect("utf-8")).collect();
+        let found: Vec<_> = slots[FIXED_SLOTS..]
+            .iter()
+            .map(|r| std::str::from_utf8(&list.as_bytes()[r.clone()]).expect("utf-8"))
+            .collect();
         assert_eq!(found, expected);
     }
 

@@ -160,7 +160,7 @@ impl Pool {
 /// Pairs of a JSON object of strings.
 pub(crate) fn parse_labels(text: &[u8]) -> Box<Labels> {
     let mut pairs: Vec<(Box<str>, Box<str>)> = Vec::new();
-    let outcome = Cursor::new(text).members(|key, at| {
+    let outcome = Cursor::new(text).for_each_member(|key, at| {
         let range = at.skip()?;
         pairs.push((unescape(key).into(), text_of(&text[range]).into()));
         Ok(())
@@ -174,10 +174,10 @@ pub(crate) fn parse_labels(text: &[u8]) -> Box<Labels> {
 
 fn parse_owners(text: &[u8]) -> Box<[Owner]> {
     let mut owners = Vec::new();
-    let outcome = Cursor::new(text).elements(|at| {
+    let outcome = Cursor::new(text).for_each_element(|at| {
         let mut owner =
             Owner { uid: Uid::new(""), api_version: "".into(), kind: "".into(), name: "".into(), controller: false };
-        at.members(|key, at| {
+        at.for_each_member(|key, at| {
             let value = text_of(&text[at.skip()?]);
             match key {
                 b"uid" => owner.uid = Uid::new(&value),

@@ -13,5 +13,5 @@ pub struct Record {
     /// The first two are always labels and owners, then the declared fields in order.
     pub slots: Box<[Atom]>,
     /// The last list that contained it; objects that are missing in the newest list are gone.
-    pub(crate) seen: u32,
+    pub(crate) list_generation: u32,
 }

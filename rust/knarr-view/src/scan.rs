@@ -45,7 +45,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// Skips one string, with the cursor at its quote. Returns the raw text between the quotes.
-    fn string(&mut self) -> Result<&'t [u8], Error> {
+    fn read_string(&mut self) -> Result<&'t [u8], Error> {
         self.take(b'"', "a string was expected")?;
         let start = self.at;
         loop {
@@ -69,14 +69,14 @@ impl<'t> Cursor<'t> {
         let start = self.at;
         match first {
             b'"' => {
-                self.string()?;
+                self.read_string()?;
             }
             b'{' | b'[' => {
                 let mut depth = 0_usize;
                 loop {
                     match self.text.get(self.at) {
                         Some(b'"') => {
-                            self.string()?;
+                            self.read_string()?;
                             continue;
                         }
                         Some(b'{' | b'[') => depth += 1,
@@ -101,7 +101,10 @@ impl<'t> Cursor<'t> {
     }
 
     /// Calls `each(key, cursor at the value)` for every member; `each` must skip the value.
-    pub fn members(&mut self, mut each: impl FnMut(&[u8], &mut Self) -> Result<(), Error>) -> Result<(), Error> {
+    pub fn for_each_member(
+        &mut self,
+        mut each: impl FnMut(&[u8], &mut Self) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         self.take(b'{', "expected an object")?;
         if self.peek() == b'}' {
             self.at += 1;
@@ -109,7 +112,7 @@ impl<'t> Cursor<'t> {
         }
         loop {
             self.peek();
-            let key = self.string()?;
+            let key = self.read_string()?;
             self.take(b':', "expected a colon")?;
             each(key, self)?;
             match self.peek() {
@@ -124,7 +127,7 @@ impl<'t> Cursor<'t> {
     }
 
     /// Calls `each(cursor at the element)` for every element; `each` must skip it.
-    pub fn elements(&mut self, mut each: impl FnMut(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
+    pub fn for_each_element(&mut self, mut each: impl FnMut(&mut Self) -> Result<(), Error>) -> Result<(), Error> {
         self.take(b'[', "expected a list")?;
         if self.peek() == b']' {
             self.at += 1;

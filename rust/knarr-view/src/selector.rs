@@ -28,7 +28,7 @@ impl Selector {
 
     /// Parses the JSON text of a map of labels. Empty or absent: matches nothing (a Service without a selector selects
     /// no pods).
-    pub fn of_map(text: &[u8]) -> Self {
+    pub fn from_map(text: &[u8]) -> Self {
         let pairs = parse_labels(text);
         if pairs.is_empty() {
             return Self::nothing();
@@ -37,9 +37,9 @@ impl Selector {
     }
 
     /// Parses the JSON text of a LabelSelector. Absent or invalid: matches nothing.
-    pub fn of_label_selector(text: &[u8]) -> Self {
+    pub fn from_label_selector(text: &[u8]) -> Self {
         let mut requirements = Vec::new();
-        let outcome = Cursor::new(text).members(|key, at| {
+        let outcome = Cursor::new(text).for_each_member(|key, at| {
             let null = at.peek() == b'n';
             match key {
                 b"matchLabels" if !null => {
@@ -47,12 +47,12 @@ impl Selector {
                     requirements.extend(pairs.into_iter().map(|(k, v)| Requirement::Equals(k, v)));
                     Ok(())
                 }
-                b"matchExpressions" if !null => at.elements(|at| {
+                b"matchExpressions" if !null => at.for_each_element(|at| {
                     let (mut name, mut operator, mut values) = (String::new(), String::new(), Vec::<Box<str>>::new());
-                    at.members(|key, at| match key {
+                    at.for_each_member(|key, at| match key {
                         b"key" => at.skip().map(|range| name = text_of(&text[range]).into_owned()),
                         b"operator" => at.skip().map(|range| operator = text_of(&text[range]).into_owned()),
-                        b"values" if at.peek() == b'[' => at.elements(|at| {
+                        b"values" if at.peek() == b'[' => at.for_each_element(|at| {
                             values.push(text_of(&text[at.skip()?]).into());
                             Ok(())
                         }),
@@ -87,7 +87,7 @@ impl Selector {
     }
 
     /// The label pairs that can be looked up in an index.
-    pub(crate) fn equals(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn equality_pairs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.requirements.iter().filter_map(|requirement| match requirement {
             Requirement::Equals(key, value) => Some((&**key, &**value)),
             _ => None,
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     fn check(selector: &str, labels: &str, expected: bool) {
-        let selector = Selector::of_label_selector(selector.as_bytes());
+        let selector = Selector::from_label_selector(selector.as_bytes());
         assert_eq!(selector.matches(&parse_labels(labels.as_bytes())), expected, "{selector:?} {labels}");
     }
 
@@ -121,7 +121,7 @@ mod tests {
         check(&expression("Exists", "null"), r#"{"a":""}"#, true);
         check(&expression("DoesNotExist", "[]"), r#"{"a":""}"#, false);
         check(&expression("Like", "[]"), r#"{"a":""}"#, false);
-        assert!(!Selector::of_map(b"{}").matches(&[]));
-        assert!(Selector::of_map(br#"{"a":"1"}"#).matches(&parse_labels(br#"{"a":"1"}"#)));
+        assert!(!Selector::from_map(b"{}").matches(&[]));
+        assert!(Selector::from_map(br#"{"a":"1"}"#).matches(&parse_labels(br#"{"a":"1"}"#)));
     }
 }

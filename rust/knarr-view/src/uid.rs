@@ -10,11 +10,11 @@ pub enum Uid {
 
 impl Uid {
     pub fn new(text: &str) -> Self {
-        Self::uuid(text.as_bytes()).map_or_else(|| Self::Other(text.into()), Self::Uuid)
+        Self::parse_uuid(text.as_bytes()).map_or_else(|| Self::Other(text.into()), Self::Uuid)
     }
 
     /// 8-4-4-4-12 lower-case hexadecimal digits; otherwise the text could not be restored exactly.
-    fn uuid(text: &[u8]) -> Option<[u8; 16]> {
+    fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
         if text.len() != 36 {
             return None;
         }

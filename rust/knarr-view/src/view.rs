@@ -13,7 +13,7 @@ use hashbrown::{HashMap, HashTable};
 use self::subscription::Subscription;
 use crate::Error;
 use crate::counts::{Counts, Group, controller};
-use crate::path::{Batch, FIXED, Kind, LABELS, OWNERS, Projection};
+use crate::path::{Batch, FIXED_SLOTS, Kind, LABELS, OWNERS, Projection};
 use crate::pool::{Atom, Labels, Owner, Pool};
 use crate::record::Record;
 use crate::selector::Selector;
@@ -34,17 +34,17 @@ enum ListMark {
 }
 
 #[derive(Debug)]
-enum Waiting {
+enum PendingStep {
     Batch(Batch),
     Mark(ListMark),
 }
 
 /// Changes of ownership in a view since the last call.
 #[derive(Debug, Default)]
-pub(crate) struct Touched {
+pub(crate) struct OwnershipChanges {
     pub objects: BTreeSet<Uid>,
     /// Owners that have lost a dependent.
-    pub left: BTreeSet<Uid>,
+    pub former_owners: BTreeSet<Uid>,
 }
 
 /// The indexed records of one kind.
@@ -65,11 +65,11 @@ pub struct View {
     counts: Vec<Counts>,
     subscriptions: Vec<Subscription>,
     /// The slots that a garbage collector watches, and its pending changes. None without a garbage collector.
-    touched: Option<([usize; 3], Touched)>,
+    ownership_changes: Option<([usize; 3], OwnershipChanges)>,
     revision: u64,
     generation: u32,
     held: u32,
-    waiting: Vec<Waiting>,
+    waiting: Vec<PendingStep>,
 }
 
 fn key_hash(namespace: Atom, name: &str) -> u64 {
@@ -100,7 +100,7 @@ impl View {
             by_field,
             counts: Vec::new(),
             subscriptions: Vec::new(),
-            touched: None,
+            ownership_changes: None,
             revision: 0,
             generation: 0,
             held: 0,
@@ -160,17 +160,17 @@ impl View {
 
     /// Records with an owner reference to this uid.
     pub fn owned_by(&self, uid: &Uid) -> impl Iterator<Item = &Record> + use<'_> {
-        self.of(self.by_owner.get(uid))
+        self.records_of(self.by_owner.get(uid))
     }
 
     pub fn in_namespace(&self, namespace: &str) -> impl Iterator<Item = &Record> {
-        self.of(self.namespace_atom(namespace).and_then(|atom| self.by_namespace.get(&atom)))
+        self.records_of(self.namespace_atom(namespace).and_then(|atom| self.by_namespace.get(&atom)))
     }
 
     /// Records whose field (declared as indexed) has this JSON text. Errors: not indexed.
     pub fn with_field(&self, path: &str, json: &[u8]) -> Result<impl Iterator<Item = &Record> + use<'_>, Error> {
         let index = self.field_index(path)?;
-        Ok(self.of(self.pool.find(json).and_then(|atom| index.get(&atom))))
+        Ok(self.records_of(self.pool.find(json).and_then(|atom| index.get(&atom))))
     }
 
     /// The JSON texts in an indexed field, in any order, each with the number of its records. Errors: not indexed.
@@ -185,11 +185,11 @@ impl View {
     }
 
     /// Records that match a selector; namespace None: all namespaces. Uses the smallest suitable index.
-    pub fn selected(&self, selector: &Selector, namespace: Option<&str>) -> Vec<&Record> {
+    pub fn select(&self, selector: &Selector, namespace: Option<&str>) -> Vec<&Record> {
         let mut smallest: Option<&Ids> = None;
         if let Some(index) = &self.by_label {
-            for (key, value) in selector.equals() {
-                let Some(ids) = index.get(pair(key, value).as_str()) else { return Vec::new() };
+            for (key, value) in selector.equality_pairs() {
+                let Some(ids) = index.get(label_key(key, value).as_str()) else { return Vec::new() };
                 if smallest.is_none_or(|best| ids.len() < best.len()) {
                     smallest = Some(ids);
                 }
@@ -212,7 +212,7 @@ impl View {
             wanted.is_none_or(|atom| record.namespace == atom) && selector.matches(self.labels(record))
         };
         match smallest {
-            Some(ids) => self.of(Some(ids)).filter(keep).collect(),
+            Some(ids) => self.records_of(Some(ids)).filter(keep).collect(),
             None => self.all().filter(keep).collect(),
         }
     }
@@ -230,15 +230,15 @@ impl View {
     /// Records of a namespace that match a selector and have no controller.
     pub fn orphans(&self, selector: &Selector, namespace: &str) -> Vec<&Record> {
         if self.by_label.is_none() {
-            let found = self.selected(selector, Some(namespace)).into_iter();
+            let found = self.select(selector, Some(namespace)).into_iter();
             return found.filter(|record| self.controller_of(record).is_none()).collect();
         }
         let ids = self.namespace_atom(namespace).and_then(|atom| self.orphans.get(&atom));
-        self.of(ids).filter(|record| selector.matches(self.labels(record))).collect()
+        self.records_of(ids).filter(|record| selector.matches(self.labels(record))).collect()
     }
 
     /// Records with this controller that do not match the selector.
-    pub fn strays(&self, uid: &Uid, selector: &Selector) -> Vec<&Record> {
+    pub fn controlled_not_matching(&self, uid: &Uid, selector: &Selector) -> Vec<&Record> {
         // Usually there are none, and the groups show this without checking each record.
         if let Some(counts) = self.counts.first()
             && counts.groups(uid).all(|group| selector.matches(self.pool.labels(group.labels)))
@@ -258,7 +258,7 @@ impl View {
             return Ok(known);
         }
         let mut counts = Counts::new(&slots);
-        self.all().for_each(|record| counts.enter(&self.pool, record));
+        self.all().for_each(|record| counts.add(&self.pool, record));
         self.counts.push(counts);
         Ok(self.counts.len() - 1)
     }
@@ -268,7 +268,7 @@ impl View {
         self.counts.get(number).into_iter().flat_map(move |counts| counts.groups(controller))
     }
 
-    fn of<'v>(&'v self, ids: Option<&'v Ids>) -> impl Iterator<Item = &'v Record> {
+    fn records_of<'v>(&'v self, ids: Option<&'v Ids>) -> impl Iterator<Item = &'v Record> {
         ids.into_iter().flatten().filter_map(|&id| self.record(id))
     }
 
@@ -295,16 +295,16 @@ impl View {
 
     /// Starts a list. Objects that it does not contain are removed by `finish`.
     pub fn begin(&mut self) {
-        self.wait_or_do(Waiting::Mark(ListMark::Begin));
+        self.apply_or_defer(PendingStep::Mark(ListMark::Begin));
     }
 
     pub fn finish(&mut self) {
-        self.wait_or_do(Waiting::Mark(ListMark::Finish));
+        self.apply_or_defer(PendingStep::Mark(ListMark::Finish));
     }
 
     /// Applies the results of `Projection::parse_list` or `parse_watch`, now or when the last hold is released.
     pub fn apply(&mut self, batch: Batch) {
-        self.wait_or_do(Waiting::Batch(batch));
+        self.apply_or_defer(PendingStep::Batch(batch));
     }
 
     /// Defers all changes until the matching `release`. Holds can be nested.
@@ -321,22 +321,22 @@ impl View {
         }
     }
 
-    fn wait_or_do(&mut self, step: Waiting) {
+    fn apply_or_defer(&mut self, step: PendingStep) {
         if self.held > 0 { self.waiting.push(step) } else { self.perform(step) }
     }
 
-    fn perform(&mut self, step: Waiting) {
+    fn perform(&mut self, step: PendingStep) {
         match step {
-            Waiting::Mark(ListMark::Begin) => self.generation += 1,
-            Waiting::Mark(ListMark::Finish) => {
+            PendingStep::Mark(ListMark::Begin) => self.generation += 1,
+            PendingStep::Mark(ListMark::Finish) => {
                 for id in 0..self.slab.len() {
-                    if self.slab[id].as_ref().is_some_and(|record| record.seen != self.generation) {
+                    if self.slab[id].as_ref().is_some_and(|record| record.list_generation != self.generation) {
                         self.remove(id as u32);
                     }
                 }
             }
-            Waiting::Mark(ListMark::Reached(revision)) => self.revision = self.revision.max(revision),
-            Waiting::Batch(batch) => self.perform_batch(&batch),
+            PendingStep::Mark(ListMark::Reached(revision)) => self.revision = self.revision.max(revision),
+            PendingStep::Batch(batch) => self.perform_batch(&batch),
         }
     }
 
@@ -367,7 +367,7 @@ impl View {
                 && let Some(old) = self.slab[id as usize].as_mut()
                 && old.revision >= revision
             {
-                old.seen = self.generation; // a page that is older than the last events of the watch
+                old.list_generation = self.generation; // a page that is older than the last events of the watch
                 self.pool.release(namespace);
                 continue;
             }
@@ -379,7 +379,8 @@ impl View {
                 .collect();
             self.pool.prepare_labels(slots[LABELS]);
             self.pool.prepare_owners(slots[OWNERS]);
-            let record = Record { uid, namespace, name: name.into(), revision, slots, seen: self.generation };
+            let record =
+                Record { uid, namespace, name: name.into(), revision, slots, list_generation: self.generation };
             match found {
                 Some(id) => self.replace(id, record),
                 None => self.insert(record),
@@ -388,8 +389,8 @@ impl View {
     }
 
     /// Records the revision of a list. Call it after `finish`.
-    pub fn reached(&mut self, revision: u64) {
-        self.wait_or_do(Waiting::Mark(ListMark::Reached(revision)));
+    pub fn set_revision(&mut self, revision: u64) {
+        self.apply_or_defer(PendingStep::Mark(ListMark::Reached(revision)));
     }
 
     fn insert(&mut self, record: Record) {
@@ -404,8 +405,8 @@ impl View {
         self.by_namespace.entry(record.namespace).or_default().insert(id);
         self.index(id, &record, &[]);
         let told: Vec<usize> = (0..self.subscriptions.len()).collect();
-        self.tell(&record, &told);
-        if let Some((_, touched)) = &mut self.touched {
+        self.notify(&record, &told);
+        if let Some((_, touched)) = &mut self.ownership_changes {
             touched.objects.insert(record.uid.clone());
         }
         self.slab[id as usize] = Some(record);
@@ -428,11 +429,11 @@ impl View {
             .map(|(at, _)| at)
             .collect();
         if !told.is_empty() {
-            self.tell(&old, &told);
-            self.tell(&record, &told);
+            self.notify(&old, &told);
+            self.notify(&record, &told);
         }
         if old.slots != record.slots {
-            self.touch_changed(&old, &record);
+            self.record_ownership_change(&old, &record);
             let same: Vec<usize> = (0..old.slots.len()).filter(|&i| old.slots[i] == record.slots[i]).collect();
             self.unindex(id, &old, &same);
             self.index(id, &record, &same);
@@ -450,12 +451,12 @@ impl View {
         if let Ok(entry) = self.by_uid.find_entry(uid, |&other| other == id) {
             entry.remove();
         }
-        leave(&mut self.by_namespace, &old.namespace, id);
+        remove_from_index(&mut self.by_namespace, &old.namespace, id);
         self.unindex(id, &old, &[]);
         let told: Vec<usize> = (0..self.subscriptions.len()).collect();
-        self.tell(&old, &told);
-        if let Some((_, touched)) = &mut self.touched {
-            touched.left.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
+        self.notify(&old, &told);
+        if let Some((_, touched)) = &mut self.ownership_changes {
+            touched.former_owners.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
             touched.objects.insert(old.uid.clone());
         }
         self.drop_atoms(&old);
@@ -471,7 +472,7 @@ impl View {
         }
         if let Some(index) = self.by_label.as_mut().filter(|_| !same.contains(&LABELS)) {
             for (key, value) in self.pool.labels(record.slots[LABELS]) {
-                let pair = pair(key, value);
+                let pair = label_key(key, value);
                 match index.get_mut(pair.as_str()) {
                     Some(ids) => drop(ids.insert(id)),
                     None => drop(index.insert(pair.into(), Ids::from([id]))),
@@ -487,32 +488,32 @@ impl View {
                 index.entry(atom).or_default().insert(id);
             }
         }
-        for counts in self.counts.iter_mut().filter(|counts| !counts.unmoved(same)) {
-            counts.enter(&self.pool, record);
+        for counts in self.counts.iter_mut().filter(|counts| !counts.is_unaffected(same)) {
+            counts.add(&self.pool, record);
         }
     }
 
     fn unindex(&mut self, id: u32, record: &Record, same: &[usize]) {
         if !same.contains(&OWNERS) {
             for owner in self.pool.owners(record.slots[OWNERS]) {
-                leave(&mut self.by_owner, &owner.uid, id);
+                remove_from_index(&mut self.by_owner, &owner.uid, id);
             }
         }
         if let Some(index) = self.by_label.as_mut().filter(|_| !same.contains(&LABELS)) {
             for (key, value) in self.pool.labels(record.slots[LABELS]) {
-                leave(index, pair(key, value).as_str(), id);
+                remove_from_index(index, label_key(key, value).as_str(), id);
             }
         }
         if !same.contains(&OWNERS) {
-            leave(&mut self.orphans, &record.namespace, id);
+            remove_from_index(&mut self.orphans, &record.namespace, id);
         }
         for (slot, index) in &mut self.by_field {
             if !same.contains(slot) {
-                leave(index, &record.slots[*slot], id);
+                remove_from_index(index, &record.slots[*slot], id);
             }
         }
-        for counts in self.counts.iter_mut().filter(|counts| !counts.unmoved(same)) {
-            counts.leave(&self.pool, record);
+        for counts in self.counts.iter_mut().filter(|counts| !counts.is_unaffected(same)) {
+            counts.remove(&self.pool, record);
         }
     }
 
@@ -525,15 +526,15 @@ impl View {
 
     /// The declared fields, without labels and owners.
     pub fn fields(&self) -> &[String] {
-        &self.projection.paths()[FIXED..]
+        &self.projection.paths()[FIXED_SLOTS..]
     }
 }
 
-fn pair(key: &str, value: &str) -> String {
+fn label_key(key: &str, value: &str) -> String {
     format!("{key}={value}")
 }
 
-fn leave<K, Q>(index: &mut Map<K, Ids>, key: &Q, id: u32)
+fn remove_from_index<K, Q>(index: &mut Map<K, Ids>, key: &Q, id: u32)
 where
     K: std::borrow::Borrow<Q> + Eq + std::hash::Hash,
     Q: Eq + std::hash::Hash + ?Sized,

@@ -60,19 +60,19 @@ fn check(view: &View, model: &BTreeMap<(String, String), Plain>) {
     for namespace in ["a", "b", ""] {
         assert_eq!(names(view.in_namespace(namespace)), want(&|p| p.namespace == namespace));
         for app in ["x", "y"] {
-            let selector = Selector::of_map(format!(r#"{{"app":"{app}"}}"#).as_bytes());
+            let selector = Selector::from_map(format!(r#"{{"app":"{app}"}}"#).as_bytes());
             assert_eq!(
-                names(view.selected(&selector, Some(namespace))),
+                names(view.select(&selector, Some(namespace))),
                 want(&|p| p.namespace == namespace && p.app == app)
             );
-            assert_eq!(names(view.selected(&selector, None)), want(&|p| p.app == app));
+            assert_eq!(names(view.select(&selector, None)), want(&|p| p.app == app));
         }
     }
-    let x = Selector::of_map(br#"{"app":"x"}"#);
+    let x = Selector::from_map(br#"{"app":"x"}"#);
     for owner in ["o1", "o2"] {
         let (uid, owns) = (Uid::new(owner), |p: &Plain| p.owner.as_deref() == Some(owner));
         assert_eq!(names(view.owned_by(&uid)), want(&owns));
-        assert_eq!(names(view.strays(&uid, &x)), want(&|p| owns(p) && p.app != "x"));
+        assert_eq!(names(view.controlled_not_matching(&uid, &x)), want(&|p| owns(p) && p.app != "x"));
         let mut counted = BTreeMap::new();
         for plain in model.values().filter(|p| owns(p)) {
             let group = (plain.namespace.clone(), plain.app.clone(), plain.node.clone().unwrap_or_default());

@@ -20,9 +20,9 @@ use knarr_value::{FieldSelector, LabelSelector, Str};
 use crate::changed_fields::{ChangedFields, Comparison};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
-use crate::match_cache::Matched;
+use crate::match_cache::MatchCache;
 use crate::occurrences::NAME;
-use crate::wheel::Place;
+use crate::wheel::WatcherId;
 
 /// The selection of a watcher within a resource.
 #[derive(Clone, Debug)]
@@ -164,14 +164,14 @@ pub(crate) struct Class {
     watchers: u32,
     /// Watchers that have read the whole log.
     caught_up: u32,
-    home: Home,
+    home: IndexKey,
     /// Cached matches, kept only for a class that has several watchers and no index.
-    pub matched: Option<Box<Matched>>,
+    pub matched: Option<Box<MatchCache>>,
 }
 
 /// The index that contains a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Home {
+enum IndexKey {
     All,
     Namespace(Str),
     Name(Str),
@@ -195,33 +195,33 @@ impl Class {
         }
     }
 
-    fn home(selection: &Selection, indexed: &[Str]) -> Home {
+    fn home(selection: &Selection, indexed: &[Str]) -> IndexKey {
         if let Some(name) = &selection.name {
-            return Home::Name(name.clone());
+            return IndexKey::Name(name.clone());
         }
         if let Some(name) = selection.fields.requires_equal("metadata.name") {
-            return Home::Name(name.into());
+            return IndexKey::Name(name.into());
         }
         for (index, field) in indexed.iter().enumerate() {
             if let Some(value) = selection.fields.requires_equal(field) {
-                return Home::Field(index, value.into());
+                return IndexKey::Field(index, value.into());
             }
         }
         if let Some((key, value)) = selection.labels.requires_equal().and_then(|pairs| pairs.into_iter().next()) {
-            return Home::Label(key, value);
+            return IndexKey::Label(key, value);
         }
         match &selection.namespace {
-            Some(namespace) => Home::Namespace(namespace.clone()),
-            None => Home::All,
+            Some(namespace) => IndexKey::Namespace(namespace.clone()),
+            None => IndexKey::All,
         }
     }
 
     /// For a narrow class, a field and the value that all its objects have in it.
     pub fn required_field<'a>(&'a self, indexed: &'a [Str]) -> Option<(&'a str, &'a str)> {
         match &self.home {
-            Home::Name(name) => Some((NAME, name)),
-            Home::Field(field, value) => Some((&indexed[*field], value)),
-            Home::All | Home::Namespace(_) | Home::Label(..) => None,
+            IndexKey::Name(name) => Some((NAME, name)),
+            IndexKey::Field(field, value) => Some((&indexed[*field], value)),
+            IndexKey::All | IndexKey::Namespace(_) | IndexKey::Label(..) => None,
         }
     }
 
@@ -231,7 +231,7 @@ impl Class {
 
     /// Whether an index finds the few objects that this class selects.
     pub fn is_narrow(&self) -> bool {
-        matches!(self.home, Home::Name(_) | Home::Field(..))
+        matches!(self.home, IndexKey::Name(_) | IndexKey::Field(..))
     }
 
     pub fn end(&self) -> u64 {
@@ -344,7 +344,7 @@ impl Classes {
     }
 
     /// The slot of a watcher, which may no longer exist, and neither may its class.
-    pub fn slot(&mut self, (class, slot): Place) -> Option<&mut Slot> {
+    pub fn slot(&mut self, (class, slot): WatcherId) -> Option<&mut Slot> {
         self.slab.get_mut(class as usize)?.as_mut()?.slots.get_mut(slot as usize).filter(|slot| slot.taken)
     }
 
@@ -353,7 +353,7 @@ impl Classes {
     }
 
     /// The class of a selection, which is created if it does not exist yet.
-    pub fn enter(&mut self, selection: Selection) -> u32 {
+    pub fn find_or_create(&mut self, selection: Selection) -> u32 {
         let identity = selection.identity();
         if let Some(id) = self.by_identity.get(&identity) {
             return *id;
@@ -372,17 +372,17 @@ impl Classes {
         };
         self.by_identity.insert(identity, id);
         match home {
-            Home::All => self.all.push(id),
-            Home::Namespace(namespace) => self.by_namespace.entry(namespace).or_default().push(id),
-            Home::Name(name) => self.by_name.entry(name).or_default().push(id),
-            Home::Field(index, value) => self.by_field[index].entry(value).or_default().push(id),
-            Home::Label(key, value) => self.by_label.entry(key).or_default().entry(value).or_default().push(id),
+            IndexKey::All => self.all.push(id),
+            IndexKey::Namespace(namespace) => self.by_namespace.entry(namespace).or_default().push(id),
+            IndexKey::Name(name) => self.by_name.entry(name).or_default().push(id),
+            IndexKey::Field(index, value) => self.by_field[index].entry(value).or_default().push(id),
+            IndexKey::Label(key, value) => self.by_label.entry(key).or_default().entry(value).or_default().push(id),
         }
         id
     }
 
     /// Removes a watcher from its class, and also the class if it is empty.
-    pub fn leave(&mut self, id: u32, slot: u32, position: u64) {
+    pub fn remove_watcher(&mut self, id: u32, slot: u32, position: u64) {
         if !self.get_mut(id).detach(slot, position) {
             return;
         }
@@ -390,11 +390,11 @@ impl Classes {
         self.free.push(id);
         self.by_identity.remove(&class.selection.identity());
         match &class.home {
-            Home::All => self.all.retain(|one| *one != id),
-            Home::Namespace(namespace) => remove(&mut self.by_namespace, namespace, id),
-            Home::Name(name) => remove(&mut self.by_name, name, id),
-            Home::Field(index, value) => remove(&mut self.by_field[*index], value, id),
-            Home::Label(key, value) => {
+            IndexKey::All => self.all.retain(|one| *one != id),
+            IndexKey::Namespace(namespace) => remove(&mut self.by_namespace, namespace, id),
+            IndexKey::Name(name) => remove(&mut self.by_name, name, id),
+            IndexKey::Field(index, value) => remove(&mut self.by_field[*index], value, id),
+            IndexKey::Label(key, value) => {
                 if let Some(values) = self.by_label.get_mut(key) {
                     remove(values, value, id);
                     if values.is_empty() {

@@ -18,31 +18,35 @@ pub struct Change {
     pub previous: Option<Arc<Record>>,
 }
 
-pub type Shown = (Kind, Arc<Record>);
+pub type ConvertedEvent = (Kind, Arc<Record>);
 
 /// The results are in the order of the changes; None: the watch does not show this one. Errors: the watch's last frame.
-pub type Converted = Result<Vec<Option<Shown>>, Bytes>;
+pub type ConversionResult = Result<Vec<Option<ConvertedEvent>>, Bytes>;
 
 /// Converts the objects of one watch, and selects them afterwards.
 pub trait Convert: Send + Sync {
-    fn convert(&self, changes: Vec<Change>) -> BoxFuture<Converted>;
+    fn convert(&self, changes: Vec<Change>) -> BoxFuture<ConversionResult>;
 }
 
 /// The conversion of a watcher's pending events, all at once.
-pub(crate) struct Converting {
+pub(crate) struct Conversion {
     by: Arc<dyn Convert>,
-    running: Option<BoxFuture<Converted>>,
+    running: Option<BoxFuture<ConversionResult>>,
     /// One for each pending event, in their order.
-    done: Vec<Option<Shown>>,
+    done: Vec<Option<ConvertedEvent>>,
 }
 
-impl Converting {
+impl Conversion {
     pub fn new(by: Arc<dyn Convert>) -> Self {
         Self { by, running: None, done: Vec::new() }
     }
 
     /// The result for the last pending event. It must then be removed.
-    pub fn poll(&mut self, pending: &[(Arc<Entry>, Kind)], cx: &mut Context<'_>) -> Poll<Result<Option<Shown>, Bytes>> {
+    pub fn poll(
+        &mut self,
+        pending: &[(Arc<Entry>, Kind)],
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<ConvertedEvent>, Bytes>> {
         if self.done.is_empty() {
             let running = self.running.get_or_insert_with(|| {
                 let change = |(entry, kind): &(Arc<Entry>, Kind)| Change {

@@ -19,14 +19,14 @@ pub(crate) enum Encoding {
 }
 
 /// The job's frames are lost.
-pub(crate) struct Failed;
+pub(crate) struct EncodeError;
 
 impl Encoding {
     /// The next frame; None after the last one.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Failed>> {
+    pub fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, EncodeError>> {
         loop {
             match self {
-                Self::Running(job) => *self = Self::Done(ready!(job.as_mut().poll(cx)).ok_or(Failed)?.into_iter()),
+                Self::Running(job) => *self = Self::Done(ready!(job.as_mut().poll(cx)).ok_or(EncodeError)?.into_iter()),
                 Self::Done(frames) => return Poll::Ready(Ok(frames.next())),
             }
         }

@@ -89,7 +89,7 @@ impl Entry {
     }
 
     /// The estimated memory of this entry when it arrives. A frame is about as long as its object.
-    pub fn weight(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         let size = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
         size(&self.record) * 2 + size(&self.previous) + self.key.len() + size_of::<Self>()
     }

@@ -17,7 +17,7 @@ use crate::index::Index;
 use crate::occurrences::Occurrences;
 use crate::replays::Replays;
 use crate::ring::Ring;
-use crate::wake_queue::{Sleeper, Wakes};
+use crate::wake_queue::{PendingWake, WakeQueue};
 use crate::watcher::{WatchSpec, Watcher};
 use crate::wheel::Wheel;
 
@@ -62,7 +62,7 @@ pub(crate) struct Shared {
     pub limits: Limits,
     /// Starts as the value in `limits`, and follows the store's quota.
     ring_bytes_max: AtomicUsize,
-    wakes: Wakes,
+    wakes: WakeQueue,
     /// The rings contain every change up to here.
     seen: AtomicU64,
     resources: RwLock<Resources>,
@@ -85,7 +85,7 @@ pub(crate) struct Resource {
     /// The last bookmark, because most bookmarks of a tick are the same.
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
     /// Held while older changes are read.
-    recalling: Mutex<()>,
+    history_lock: Mutex<()>,
     pub replays: Replays,
 }
 
@@ -110,7 +110,7 @@ impl Hub {
             clock,
             limits,
             ring_bytes_max: AtomicUsize::new(limits.ring_bytes_max),
-            wakes: Wakes::default(),
+            wakes: WakeQueue::default(),
             seen: AtomicU64::new(0),
             resources: RwLock::default(),
             // A floor above every revision: it never claims to know what has changed.
@@ -144,7 +144,7 @@ impl Hub {
     }
 
     /// Ends the watches of a resource and drops its data. If its prefix is registered again, it is a new resource.
-    pub fn forget(&self, resource: ResourceId) {
+    pub fn unregister(&self, resource: ResourceId) {
         let forgotten = {
             let mut resources = self.shared.resources.write();
             let Some(forgotten) = resources.all[resource.0 as usize].take() else { return };
@@ -157,7 +157,7 @@ impl Hub {
         state.index = None;
         state.classes.iter_mut().for_each(|class| class.expire(&mut wake));
         drop(state);
-        self.shared.wakes.add(wake.into_iter().map(Sleeper::Change));
+        self.shared.wakes.add(wake.into_iter().map(PendingWake::Change));
     }
 
     /// From now on, indexes the resource's keys by a selectable field, for [`Hub::select`].
@@ -244,7 +244,7 @@ impl Hub {
 
     /// The keys of a resource that changed after `from`, possibly with duplicates, and the revision up to which they
     /// are complete. None for the keys if the ring does not reach back far enough.
-    pub fn changed(&self, resource: ResourceId, from: Revision) -> (Revision, Option<Vec<Bytes>>) {
+    pub fn changed_keys(&self, resource: ResourceId, from: Revision) -> (Revision, Option<Vec<Bytes>>) {
         let resource = self.shared.resource(resource);
         // Read first, because the ring already contains every change up to it.
         let seen = self.shared.seen();
@@ -272,7 +272,7 @@ impl Hub {
                     slot.bookmark_due |= slot.bookmarks;
                     slot.expired |= slot.deadline <= now;
                     if slot.waker.is_some() {
-                        due.push((slot.turn, Sleeper::Bookmark(Arc::clone(resource), place)));
+                        due.push((slot.turn, PendingWake::Bookmark(Arc::clone(resource), place)));
                     }
                     if !slot.expired {
                         slot.set_next(now, self.shared.limits.bookmark_seconds);
@@ -319,7 +319,7 @@ impl Hub {
             state.bookmarked = self.shared.seen();
             visit(&resource, &mut state, &mut wake);
             drop(state);
-            self.shared.wakes.add(std::mem::take(&mut wake).into_iter().map(Sleeper::Change));
+            self.shared.wakes.add(std::mem::take(&mut wake).into_iter().map(PendingWake::Change));
         }
     }
 
@@ -369,7 +369,7 @@ impl Resource {
             }),
             encoders: RwLock::default(),
             bookmark: Mutex::default(),
-            recalling: Mutex::default(),
+            history_lock: Mutex::default(),
             replays: Replays::default(),
         }
     }
@@ -401,8 +401,8 @@ impl Resource {
 
     /// Loads changes after `from` back into the ring, as far as there is space. After a start, many clients return at
     /// once with almost the same revision, so only the first one causes the work.
-    pub fn recall(&self, shared: &Shared, from: Revision) {
-        let _alone = self.recalling.lock();
+    pub fn load_history(&self, shared: &Shared, from: Revision) {
+        let _alone = self.history_lock.lock();
         let floor = {
             let ring = &self.state.lock().ring;
             if from >= ring.floor() || ring.bytes() > shared.ring_bytes_max.load(Ordering::Relaxed) / 2 {
@@ -422,7 +422,7 @@ impl Resource {
             // A position may now stand for another change than before it was evicted.
             state.occurrences = Occurrences::default();
             state.classes.iter_mut().for_each(|class| class.matched = None);
-            state.ring.recall(older, from);
+            state.ring.prepend_history(older, from);
             shared.evict(&mut state.ring);
         }
     }
@@ -476,6 +476,6 @@ impl Sink for Shared {
         // rings.
         self.seen.fetch_max(revision.0, Ordering::AcqRel);
         drop(resources);
-        self.wakes.add(wake.into_iter().map(Sleeper::Change));
+        self.wakes.add(wake.into_iter().map(PendingWake::Change));
     }
 }

@@ -33,7 +33,7 @@ mod watcher;
 mod wheel;
 
 pub use changed_fields::ChangedFields;
-pub use convert::{Change, Convert, Converted, Shown};
+pub use convert::{Change, ConversionResult, Convert, ConvertedEvent};
 pub use encoding::{EncodeJob, Worker};
 pub use event::{Encoder, EncodingId, HubEvent, Kind};
 pub use hub::{Hub, Limits, ResourceId};

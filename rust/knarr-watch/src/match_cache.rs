@@ -8,13 +8,13 @@ use std::ops::Range;
 use crate::event::Kind;
 
 #[derive(Debug, Default)]
-pub(crate) struct Matched {
+pub(crate) struct MatchCache {
     /// Ring positions. `events` is complete for them.
     covered: Range<u64>,
     events: VecDeque<(u64, Kind)>,
 }
 
-impl Matched {
+impl MatchCache {
     /// The covered positions from `start` on, and their events.
     pub fn since(&self, start: u64) -> (Range<u64>, impl Iterator<Item = &(u64, Kind)>) {
         let covered = self.covered.start.max(start)..self.covered.end.max(start);
@@ -45,19 +45,19 @@ impl Matched {
 mod tests {
     use super::*;
 
-    fn add(matched: &mut Matched, covered: Range<u64>) {
+    fn add(matched: &mut MatchCache, covered: Range<u64>) {
         let events = covered.clone().filter(|position| position % 3 == 0).map(|position| (position, Kind::Added));
         matched.add(covered, &events.collect());
     }
 
-    fn since(matched: &Matched, start: u64) -> (Range<u64>, Vec<u64>) {
+    fn since(matched: &MatchCache, start: u64) -> (Range<u64>, Vec<u64>) {
         let (covered, events) = matched.since(start);
         (covered, events.map(|(position, _)| *position).collect())
     }
 
     #[test]
     fn overlapping_parts_are_joined_and_a_distant_one_replaces_them() {
-        let mut matched = Matched::default();
+        let mut matched = MatchCache::default();
         for covered in [10..16, 5..13, 15..19] {
             add(&mut matched, covered);
         }

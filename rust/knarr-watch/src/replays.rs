@@ -22,7 +22,7 @@ pub(crate) struct Replay {
     pub events: Vec<(Arc<Entry>, Kind)>,
 }
 
-struct Kept {
+struct CachedReplay {
     selection: String,
     used: u32,
     replay: Arc<Replay>,
@@ -31,7 +31,7 @@ struct Kept {
 #[derive(Default)]
 pub(crate) struct Replays {
     /// The most recently used one is last. Locked while the history is read, so only one thread does that.
-    kept: Mutex<Vec<Kept>>,
+    kept: Mutex<Vec<CachedReplay>>,
 }
 
 impl Replays {
@@ -52,7 +52,7 @@ impl Replays {
         if kept.len() == KEPT_MAX {
             kept.remove(0);
         }
-        kept.push(Kept { selection, used: now, replay: Arc::clone(&replay) });
+        kept.push(CachedReplay { selection, used: now, replay: Arc::clone(&replay) });
         Ok(replay)
     }
 

@@ -18,7 +18,7 @@ use knarr_base::Revision;
 
 use crate::event::Entry;
 
-const MIDDLE: u64 = 1 << 48;
+const FIRST_POSITION: u64 = 1 << 48;
 
 #[derive(Debug)]
 pub(crate) struct Ring {
@@ -30,7 +30,7 @@ pub(crate) struct Ring {
 
 impl Ring {
     pub fn new(floor: Revision) -> Self {
-        Self { entries: VecDeque::new(), first: MIDDLE, floor, bytes: 0 }
+        Self { entries: VecDeque::new(), first: FIRST_POSITION, floor, bytes: 0 }
     }
 
     pub fn first(&self) -> u64 {
@@ -59,7 +59,7 @@ impl Ring {
         if let Some(last) = self.entries.back() {
             assert!(last.revision <= entry.revision, "the store feeds the hub in revision order");
         }
-        self.bytes += entry.weight();
+        self.bytes += entry.memory_bytes();
         self.entries.push_back(entry);
         self.first + self.entries.len() as u64 - 1
     }
@@ -69,9 +69,9 @@ impl Ring {
     }
 
     /// Adds older changes in front. older: every change after `floor` up to the ring's current floor, in order.
-    pub fn recall(&mut self, older: Vec<Entry>, floor: Revision) {
+    pub fn prepend_history(&mut self, older: Vec<Entry>, floor: Revision) {
         for entry in older.into_iter().rev() {
-            self.bytes += entry.weight();
+            self.bytes += entry.memory_bytes();
             self.entries.push_front(Arc::new(entry));
             self.first -= 1;
         }
@@ -85,7 +85,7 @@ impl Ring {
             if (self.bytes <= bytes_max || self.entries.len() == 1) && entry.at >= oldest {
                 break;
             }
-            self.bytes -= entry.weight();
+            self.bytes -= entry.memory_bytes();
             self.floor = entry.revision;
             self.first += 1;
             self.entries.pop_front();

@@ -12,20 +12,20 @@ use std::task::{Context, Poll, Waker};
 use parking_lot::Mutex;
 
 use crate::hub::Resource;
-use crate::wheel::Place;
+use crate::wheel::WatcherId;
 
 /// The watchers that are woken at once. Sending a change takes some 50 us for each, so others wait a few milliseconds.
-const PORTION: usize = 64;
+const WAKE_BATCH: usize = 64;
 
 /// A watcher that is to be woken.
-pub(crate) enum Sleeper {
+pub(crate) enum PendingWake {
     /// It has a change to send. Later ones wait with it.
     Change(Waker),
     /// It has a bookmark to send. A change wakes it earlier.
-    Bookmark(Arc<Resource>, Place),
+    Bookmark(Arc<Resource>, WatcherId),
 }
 
-impl Sleeper {
+impl PendingWake {
     fn wake(self) {
         let waker = match self {
             Self::Change(waker) => Some(waker),
@@ -39,19 +39,19 @@ impl Sleeper {
 
 /// Watchers that are to be woken.
 #[derive(Default)]
-pub(crate) struct Wakes(Mutex<Queue>);
+pub(crate) struct WakeQueue(Mutex<Queue>);
 
 #[derive(Default)]
 struct Queue {
-    sleepers: VecDeque<Sleeper>,
+    sleepers: VecDeque<PendingWake>,
     /// The task that wakes the watchers. Without it, they are woken at once.
     pacer: Option<Waker>,
 }
 
-impl Wakes {
+impl WakeQueue {
     /// Wakes a few at once, and leaves many to [`Self::pace`].
-    pub fn add(&self, sleepers: impl ExactSizeIterator<Item = Sleeper>) {
-        if sleepers.len() > PORTION {
+    pub fn add(&self, sleepers: impl ExactSizeIterator<Item = PendingWake>) {
+        if sleepers.len() > WAKE_BATCH {
             let mut queue = self.0.lock();
             if let Some(pacer) = &queue.pacer {
                 let idle = queue.sleepers.is_empty().then(|| pacer.clone());
@@ -61,23 +61,23 @@ impl Wakes {
                 return;
             }
         }
-        sleepers.for_each(Sleeper::wake);
+        sleepers.for_each(PendingWake::wake);
     }
 
     /// Wakes one portion each time it is polled, until it is dropped. There may be one at a time.
     pub async fn pace(&self) {
-        let _rest = Rest(self);
+        let _rest = PacerGuard(self);
         poll_fn(|cx| self.wake_portion(cx)).await
     }
 
     fn wake_portion(&self, cx: &Context<'_>) -> Poll<()> {
         let mut queue = self.0.lock();
         queue.pacer = Some(cx.waker().clone());
-        let count = queue.sleepers.len().min(PORTION);
+        let count = queue.sleepers.len().min(WAKE_BATCH);
         let portion: Vec<_> = queue.sleepers.drain(..count).collect();
         let more = !queue.sleepers.is_empty();
         drop(queue);
-        portion.into_iter().for_each(Sleeper::wake);
+        portion.into_iter().for_each(PendingWake::wake);
         if more {
             // The executor runs this task again after those that are ready now.
             cx.waker().wake_by_ref();
@@ -87,12 +87,12 @@ impl Wakes {
 }
 
 /// Wakes all remaining watchers when the pacing task ends.
-struct Rest<'a>(&'a Wakes);
+struct PacerGuard<'a>(&'a WakeQueue);
 
-impl Drop for Rest<'_> {
+impl Drop for PacerGuard<'_> {
     fn drop(&mut self) {
         let queue = std::mem::take(&mut *self.0.0.lock());
-        queue.sleepers.into_iter().for_each(Sleeper::wake);
+        queue.sleepers.into_iter().for_each(PendingWake::wake);
     }
 }
 
@@ -114,8 +114,8 @@ mod tests {
     }
 
     impl Count {
-        fn sleepers(self: &Arc<Self>, count: usize) -> impl ExactSizeIterator<Item = Sleeper> {
-            (0..count).map(|_| Sleeper::Change(Waker::from(Arc::clone(self))))
+        fn sleepers(self: &Arc<Self>, count: usize) -> impl ExactSizeIterator<Item = PendingWake> {
+            (0..count).map(|_| PendingWake::Change(Waker::from(Arc::clone(self))))
         }
 
         fn take(&self) -> usize {
@@ -125,27 +125,27 @@ mod tests {
 
     #[test]
     fn many_are_woken_in_portions_and_few_at_once() {
-        let (wakes, woken, polls) = (Wakes::default(), Arc::new(Count::default()), Arc::new(Count::default()));
-        wakes.add(woken.sleepers(PORTION * 3));
-        assert_eq!(woken.take(), PORTION * 3, "nobody paces");
+        let (wakes, woken, polls) = (WakeQueue::default(), Arc::new(Count::default()), Arc::new(Count::default()));
+        wakes.add(woken.sleepers(WAKE_BATCH * 3));
+        assert_eq!(woken.take(), WAKE_BATCH * 3, "nobody paces");
 
         let waker = Waker::from(Arc::clone(&polls));
         let mut cx = Context::from_waker(&waker);
         let mut pace = Box::pin(wakes.pace());
         assert!(pace.as_mut().poll(&mut cx).is_pending());
-        wakes.add(woken.sleepers(PORTION * 2 + 1));
-        wakes.add(woken.sleepers(PORTION));
-        assert_eq!((woken.take(), polls.take()), (PORTION, 1), "only the few");
-        for (count, again) in [(PORTION, 1), (PORTION, 1), (1, 0)] {
+        wakes.add(woken.sleepers(WAKE_BATCH * 2 + 1));
+        wakes.add(woken.sleepers(WAKE_BATCH));
+        assert_eq!((woken.take(), polls.take()), (WAKE_BATCH, 1), "only the few");
+        for (count, again) in [(WAKE_BATCH, 1), (WAKE_BATCH, 1), (1, 0)] {
             assert!(pace.as_mut().poll(&mut cx).is_pending());
             assert_eq!((woken.take(), polls.take()), (count, again));
         }
 
-        wakes.add(woken.sleepers(PORTION * 2));
+        wakes.add(woken.sleepers(WAKE_BATCH * 2));
         drop(pace);
-        assert_eq!(woken.take(), PORTION * 2, "nobody is forgotten");
-        wakes.add(woken.sleepers(PORTION * 2));
-        assert_eq!(woken.take(), PORTION * 2);
+        assert_eq!(woken.take(), WAKE_BATCH * 2, "nobody is forgotten");
+        wakes.add(woken.sleepers(WAKE_BATCH * 2));
+        assert_eq!(woken.take(), WAKE_BATCH * 2);
         assert!(pin!(wakes.pace()).poll(&mut cx).is_pending(), "another may begin");
     }
 }

@@ -20,8 +20,8 @@ use knarr_value::{FieldSelector, LabelSelector, Str};
 
 use crate::changed_fields::ChangedFields;
 use crate::class::{Selection, Slot};
-use crate::convert::{Convert, Converting, Shown};
-use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
+use crate::convert::{Conversion, Convert, ConvertedEvent};
+use crate::encoding::{EncodeError, EncodeJob, Encoding, Worker};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
 use crate::hub::{Resource, ResourceId, Shared, State};
 
@@ -120,7 +120,7 @@ pub struct Watcher {
     backlog: Option<Box<Backlog>>,
     /// Read from the ring, in reverse order; empty (and unallocated) when idle.
     pending: Vec<(Arc<Entry>, Kind)>,
-    converting: Option<Box<Converting>>,
+    converting: Option<Box<Conversion>>,
     worker: Option<Worker>,
     job: Option<Box<Encoding>>,
 }
@@ -144,7 +144,7 @@ impl Watcher {
         let (class, slot, position, forgotten) = {
             let mut state = resource.state.lock();
             let forgotten = state.forgotten;
-            let class = state.classes.enter(selection);
+            let class = state.classes.find_or_create(selection);
             let joined = state.classes.get_mut(class);
             let (slot, end) = (joined.attach(slot), joined.end());
             state.wheel.add(next, (class, slot));
@@ -180,12 +180,12 @@ impl Watcher {
     }
 
     /// Converts each change before it is encoded. The initial objects are converted already.
-    pub fn convert_by(&mut self, by: Arc<dyn Convert>) {
-        self.converting = Some(Box::new(Converting::new(by)));
+    pub fn set_converter(&mut self, by: Arc<dyn Convert>) {
+        self.converting = Some(Box::new(Conversion::new(by)));
     }
 
     /// Lets a worker encode large objects, and the initial objects unless they are few.
-    pub fn encode_by(&mut self, worker: Worker) {
+    pub fn set_worker(&mut self, worker: Worker) {
         self.worker = Some(worker);
     }
 
@@ -211,7 +211,7 @@ impl Watcher {
                 match ready!(job.poll(cx)) {
                     Ok(Some(frame)) => return Poll::Ready(Some(WatchItem::Frame(frame))),
                     Ok(None) => self.job = None,
-                    Err(Failed) => {
+                    Err(EncodeError) => {
                         self.ended = true;
                         continue;
                     }
@@ -247,15 +247,15 @@ impl Watcher {
                     None => continue,
                 }
             }
-            match self.take(cx) {
-                Taken::Some => {}
-                Taken::Nothing => return Poll::Pending,
-                Taken::Bookmark(revision) => return Poll::Ready(Some(self.bookmark(revision))),
-                Taken::Over => {
+            match self.read_events(cx) {
+                ReadOutcome::Some => {}
+                ReadOutcome::Nothing => return Poll::Pending,
+                ReadOutcome::Bookmark(revision) => return Poll::Ready(Some(self.bookmark(revision))),
+                ReadOutcome::Over => {
                     self.ended = true;
                     return Poll::Ready(None);
                 }
-                Taken::Lost => {
+                ReadOutcome::Lost => {
                     if let Err(oldest) = self.resume() {
                         self.ended = true;
                         return Poll::Ready(Some(self.expired(oldest)));
@@ -273,13 +273,13 @@ impl Watcher {
         popped
     }
 
-    fn encoding_now(&mut self) -> EncodingId {
+    fn next_encoding(&mut self) -> EncodingId {
         self.first_encoding.take().unwrap_or(self.encoding)
     }
 
     /// None: a job creates the frame.
-    fn frame(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<Shown>) -> Option<Bytes> {
-        let encoding = self.encoding_now();
+    fn frame(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<ConvertedEvent>) -> Option<Bytes> {
+        let encoding = self.next_encoding();
         let (kind, object) = converted.map_or((kind, None), |(kind, object)| (kind, Some(object)));
         if let Some(frame) = entry.encoded(kind, encoding) {
             return Some(frame);
@@ -298,13 +298,13 @@ impl Watcher {
     }
 
     fn control(&mut self, kind: Kind, revision: Revision) -> WatchItem {
-        let encoding = self.encoding_now();
+        let encoding = self.next_encoding();
         let event = HubEvent { kind, key: b"", record: None, previous: None, revision, oldest: Revision(0) };
         WatchItem::Frame(self.resource.encoder(encoding)(&event))
     }
 
     fn bookmark(&mut self, revision: Revision) -> WatchItem {
-        let encoding = self.encoding_now();
+        let encoding = self.next_encoding();
         WatchItem::Bookmark(self.resource.bookmark(encoding, revision))
     }
 
@@ -327,13 +327,13 @@ impl Watcher {
         }
         if bytes > INLINE_BYTES_MAX {
             let objects: Vec<_> = initial.objects.by_ref().take(count).collect();
-            let encoders = [self.encoding_now(), self.encoding].map(|encoding| self.resource.encoder(encoding));
+            let encoders = [self.next_encoding(), self.encoding].map(|encoding| self.resource.encoder(encoding));
             let encode = move |(at, (key, record)): (usize, _)| added(&encoders[at.min(1)], key, record);
             self.start_job(Box::new(move || objects.into_iter().enumerate().map(encode).collect()));
             return None;
         }
         if let Some((key, record)) = initial.objects.next() {
-            let encoding = self.encoding_now();
+            let encoding = self.next_encoding();
             return Some(WatchItem::Frame(added(&self.resource.encoder(encoding), key, record)));
         }
         let bookmark = initial.bookmark;
@@ -342,7 +342,7 @@ impl Watcher {
     }
 
     /// Reads the next events or registers the waker, under one lock, so that no event is missed in between.
-    fn take(&mut self, cx: &Context<'_>) -> Taken {
+    fn read_events(&mut self, cx: &Context<'_>) -> ReadOutcome {
         let resource = Arc::clone(&self.resource);
         let mut state = resource.state.lock();
         let State { ring, classes, bookmarked, .. } = &mut *state;
@@ -351,7 +351,7 @@ impl Watcher {
         // A watch ends with a bookmark. The client's next one starts there, and so has little to catch up with.
         let last_bookmark = slot.bookmark_due && self.backlog.is_none() && self.position == class.end();
         if slot.expired && !last_bookmark {
-            return Taken::Over;
+            return ReadOutcome::Over;
         }
         let mut lost = false;
         match self.backlog.as_deref_mut() {
@@ -396,13 +396,13 @@ impl Watcher {
         if !self.pending.is_empty() {
             self.count_taken();
             self.pending.reverse();
-            return Taken::Some;
+            return ReadOutcome::Some;
         }
         if lost {
-            return Taken::Lost;
+            return ReadOutcome::Lost;
         }
         if self.backlog.take().is_some() {
-            return Taken::Some;
+            return ReadOutcome::Some;
         }
         // Read under the resource's lock after everything was delivered, so nothing up to it can be outstanding.
         let (seen, told) = (self.shared.seen(), self.last);
@@ -413,10 +413,10 @@ impl Watcher {
         let slot = &mut class.slots[self.slot as usize];
         if std::mem::take(&mut slot.bookmark_due) {
             // All watchers of a tick get the same revision, except those that already have a newer one.
-            return Taken::Bookmark(if *bookmarked >= told { *bookmarked } else { self.last });
+            return ReadOutcome::Bookmark(if *bookmarked >= told { *bookmarked } else { self.last });
         }
         slot.waker = Some(cx.waker().clone());
-        Taken::Nothing
+        ReadOutcome::Nothing
     }
 
     fn count_taken(&mut self) {
@@ -437,7 +437,7 @@ fn added(encoder: &Encoder, key: Bytes, record: Arc<Record>) -> Bytes {
     encoder(&HubEvent { kind: Kind::Added, key: &key, record, previous: None, revision, oldest: Revision(0) })
 }
 
-enum Taken {
+enum ReadOutcome {
     /// Try again: there are pending events, or the backlog has ended.
     Some,
     Nothing,
@@ -450,6 +450,6 @@ enum Taken {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.resource.state.lock().classes.leave(self.class, self.slot, self.position);
+        self.resource.state.lock().classes.remove_watcher(self.class, self.slot, self.position);
     }
 }

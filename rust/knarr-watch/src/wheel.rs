@@ -3,20 +3,20 @@
 use std::collections::BTreeMap;
 
 /// A watcher's class and its slot in it.
-pub(crate) type Place = (u32, u32);
+pub(crate) type WatcherId = (u32, u32);
 
 /// Watchers by the second in which they need something. Watchers that no longer exist are still listed here, so check
 /// in the slot whether this is its second.
 #[derive(Debug, Default)]
-pub(crate) struct Wheel(BTreeMap<u32, Vec<Place>>);
+pub(crate) struct Wheel(BTreeMap<u32, Vec<WatcherId>>);
 
 impl Wheel {
-    pub fn add(&mut self, second: u32, place: Place) {
+    pub fn add(&mut self, second: u32, place: WatcherId) {
         self.0.entry(second).or_default().push(place);
     }
 
     /// The first remaining second up to `now`, and its watchers.
-    pub fn pop(&mut self, now: u32) -> Option<(u32, Vec<Place>)> {
+    pub fn pop(&mut self, now: u32) -> Option<(u32, Vec<WatcherId>)> {
         let first = self.0.first_entry().filter(|entry| *entry.key() <= now)?;
         Some(first.remove_entry())
     }

@@ -41,7 +41,7 @@ fn encoder(made: Arc<AtomicU64>) -> Encoder {
 fn object(color: u8, node: u8) -> Vec<u8> {
     let (color, node) = (format!("c{color}"), format!("n{node}"));
     let object = value!({"metadata": {"labels": {"color": (color.as_str())}}, "spec": {"nodeName": (node.as_str())}});
-    stored::of_value("v1", &object, &[(Str::from("spec.nodeName"), Str::from(node.as_str()))])
+    stored::from_value("v1", &object, &[(Str::from("spec.nodeName"), Str::from(node.as_str()))])
 }
 
 /// A state of an object: color and node.

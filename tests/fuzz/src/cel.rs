@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use knarr_cel::activation::{Activation, Given, Variables};
+use knarr_cel::activation::{Activation, Inputs, Variables};
 use knarr_cel::admission::Environment;
 use knarr_cel::schema::Decl;
 use knarr_cel::{Access, Decision, Expression, Val, Variable};
@@ -17,7 +17,7 @@ const COST_MAX: u64 = 100_000;
 static RULE_DATA: LazyLock<Value> =
     LazyLock::new(|| json::from_slice(include_bytes!("../../../rust/knarr-cel/testdata/data.json")).unwrap());
 static ROOT: LazyLock<Arc<Decl>> =
-    LazyLock::new(|| knarr_schema::custom::declared::decl(RULE_DATA.get("schema").unwrap(), true));
+    LazyLock::new(|| knarr_schema::custom::cel_types::decl(RULE_DATA.get("schema").unwrap(), true));
 static POLICY_DATA: LazyLock<Value> =
     LazyLock::new(|| json::from_slice(include_bytes!("../../../rust/knarr-cel/testdata/admission.json")).unwrap());
 static POLICY: LazyLock<(Environment, Variables)> = LazyLock::new(|| {
@@ -50,7 +50,7 @@ fn as_policy(source: &str) {
     let (environment, variables) = &*POLICY;
     let Ok(expression) = environment.compile(source, &[]) else { return };
     let of = |name| POLICY_DATA.get(name).unwrap();
-    let given = Given {
+    let given = Inputs {
         object: of("object"),
         old_object: of("oldObject"),
         request: of("request"),

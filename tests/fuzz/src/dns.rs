@@ -50,7 +50,7 @@ pub fn run(data: &[u8]) {
     }
     let alias = knarr_dns::answer(&INDEX, ZONE, &query(NAMES[2], RecordType::A, false), Transport::Udp, 0);
     let Answer::Chase { reply, bytes_max, .. } = alias else { panic!("{alias:?}") };
-    assert!(knarr_dns::joined(&reply, data, bytes_max).len() <= usize::from(bytes_max));
+    assert!(knarr_dns::join_upstream(&reply, data, bytes_max).len() <= usize::from(bytes_max));
 }
 
 fn query(name: &str, kind: RecordType, edns: bool) -> Vec<u8> {

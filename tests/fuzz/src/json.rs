@@ -21,7 +21,7 @@ static PROJECTION: LazyLock<Projection> = LazyLock::new(|| {
 
 pub fn run(data: &[u8]) {
     let _ = (PROJECTION.parse_list(data), PROJECTION.parse_watch(data));
-    let _ = (knarr_view::Selector::of_map(data), knarr_view::Selector::of_label_selector(data));
+    let _ = (knarr_view::Selector::from_map(data), knarr_view::Selector::from_label_selector(data));
     let ours = json::from_slice(data);
     match (&ours, serde_json::from_slice::<Reference>(data)) {
         (Ok(ours), Ok(reference)) => assert!(agrees(ours, &reference), "{ours} is not {reference}"),

@@ -16,7 +16,7 @@ pub fn run(data: &[u8]) {
     let document = json::from_slice(document.as_bytes()).ok();
     let document = document.as_ref().unwrap_or(&POD);
     let _ = unquote(text);
-    for path in [JsonPath::parse(text), JsonPath::template(text).ok()].into_iter().flatten() {
+    for path in [JsonPath::parse(text), JsonPath::parse_template(text).ok()].into_iter().flatten() {
         // Only a column's search has a limit. The other one runs in the client of whoever wrote the template.
         if let Some(first) = path.first(document) {
             assert!(std::ptr::eq(first, path.find(document, true).unwrap()[0][0]));

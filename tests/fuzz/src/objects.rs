@@ -87,7 +87,7 @@ pub fn write(kind: &CompiledKind, mut body: Value, old: Option<&Value>, manager:
 
 /// An object that can be stored but not read would make every list of its kind fail.
 fn assert_readable(kind: &CompiledKind, object: &Value) {
-    let record = stored::of_value("v1", object, &kind.selectable(object));
+    let record = stored::from_value("v1", object, &kind.selectable(object));
     let read = stored::to_value(&record, 7).unwrap();
     assert!(equal(&read, object), "stored as {read}, but was {object}");
     json::parse(format!(r#"{{"items":[{object}]}}"#).as_bytes()).unwrap();

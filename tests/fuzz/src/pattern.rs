@@ -11,7 +11,7 @@ pub fn run(data: &[u8]) {
     if text.len() > COMPILED_BYTES_MAX {
         return;
     }
-    if pattern::error(text).is_none() && !text.contains("\\Q") {
+    if pattern::syntax_error(text).is_none() && !text.contains("\\Q") {
         // An invalid pattern would match nothing.
         assert!(text.contains("(?") || Pattern::new(&format!("|{text}")).is_match(text));
     }

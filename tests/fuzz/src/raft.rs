@@ -47,7 +47,7 @@ pub fn run(data: &[u8]) {
     let (mut group, mut outbox) = (open(&disk, 1), Outbox::default());
     for record in records(data) {
         // A leader knows which entries a member has synced. If they are gone, the member stops on purpose.
-        let lost = |message: Heartbeat| message.kind == HEARTBEAT && message.commit > group.last().0;
+        let lost = |message: Heartbeat| message.kind == HEARTBEAT && message.commit > group.last_index().0;
         if !Heartbeat::decode(record).is_ok_and(lost) {
             step(&mut group, record, &mut outbox);
         }
@@ -56,7 +56,7 @@ pub fn run(data: &[u8]) {
     for (_, message) in outbox.0.into_iter().filter(|(to, _)| *to != MemberId(1)) {
         group.step(message.into()).unwrap();
     }
-    open(&disk, 1).work(&mut Outbox::default()).unwrap();
+    open(&disk, 1).process_ready(&mut Outbox::default()).unwrap();
 }
 
 fn new_disk() -> Arc<SimDisk> {
@@ -83,12 +83,12 @@ fn step(group: &mut Group, record: &[u8], outbox: &mut Outbox) {
         [TICK] => (0..10).for_each(|_| group.tick()),
         [CAMPAIGN] => group.campaign(),
         [PROPOSE] => drop(group.propose(b"some data".to_vec())),
-        [READ] => group.read(1),
-        [ADD] => drop(group.change(&Change::Add(member(4, false)))),
-        [HAND_OVER] => drop(group.hand_over()),
+        [READ] => group.request_read_index(1),
+        [ADD] => drop(group.propose_change(&Change::Add(member(4, false)))),
+        [HAND_OVER] => drop(group.transfer_leadership()),
         message => drop(group.step(Bytes::copy_from_slice(message))),
     }
-    group.work(outbox).unwrap();
+    group.process_ready(outbox).unwrap();
 }
 
 /// What the first member receives and does while a real group takes these steps.

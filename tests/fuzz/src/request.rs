@@ -17,7 +17,7 @@ pub fn run(data: &[u8]) {
         let (Some(found), Some(segments)) = (&info.resource, info.segments()) else { continue };
         let canonical: String = segments.iter().map(|segment| escaped(segment)).collect();
         let again = RequestInfo::parse(method, &canonical, query);
-        assert_eq!(again.resource.as_ref().map(ResourcePath::detached), Some(found.detached()), "{canonical}");
+        assert_eq!(again.resource.as_ref().map(ResourcePath::to_static), Some(found.to_static()), "{canonical}");
         assert_eq!((again.verb, again.selected_name()), (info.verb, info.selected_name()));
     }
 }

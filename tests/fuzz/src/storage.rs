@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::disk::SECTOR_BYTES;
-use knarr_base::net::Nobody;
+use knarr_base::net::NullNet;
 use knarr_base::{Disk, LogIndex, MemberId, Revision, SeededRng, Term};
 use knarr_raft::{LogOptions, SnapshotWriter};
 use knarr_replica::{OpenError, Options, Replica};
 use knarr_sim::SimDisk;
-use knarr_store::{Batch, Cmp, Command, Compare, KeySpace, Machine, Op, Txn, encode_command, one_by_one, put};
+use knarr_store::{Batch, Cmp, Command, Compare, KeySpace, Machine, Op, Txn, encode_command, put, run_sequentially};
 use knarr_value::stored;
 
 use crate::{join_records, records};
@@ -38,7 +38,7 @@ pub fn run(data: &[u8]) {
         [STORED_OBJECT, rest @ ..] => {
             let Ok(record) = stored::decode(rest) else { return };
             let _ = (record.labels().count(), record.owners().count(), record.uid(), record.selectable("spec.a"));
-            let _ = stored::to_value_without_owners(rest, 1);
+            let _ = stored::to_value_without_managed_fields(rest, 1);
         }
         _ => {}
     }
@@ -80,7 +80,7 @@ fn submit(replica: &mut Replica<()>, commands: &[Command]) {
     for command in commands {
         let _ = replica.submit(encode_command(command).unwrap(), None);
     }
-    let _ = replica.work(&mut Nobody);
+    let _ = replica.process_ready(&mut NullNet);
 }
 
 fn open_with(name: &str, contents: &[u8]) {
@@ -100,7 +100,7 @@ fn apply_and_restore(data: &[u8]) {
     let history = |machine: &Machine| machine.history(SPACE, Revision(machine.compacted(SPACE).0 + 1));
     let before = history(&machine);
     machine.maintain(|space| machine.revision(space));
-    let restored = Machine::restore(&pages(&machine, &machine.pin()), one_by_one).unwrap();
+    let restored = Machine::restore(&pages(&machine, &machine.pin()), run_sequentially).unwrap();
     assert_eq!(history(&restored), before);
 }
 
@@ -110,7 +110,7 @@ fn pages(machine: &Machine, pin: &knarr_store::Pin) -> Vec<Bytes> {
         pages.push(page.into());
         Ok::<_, ()>(())
     };
-    machine.pages(pin, collect).unwrap();
+    machine.write_pages(pin, collect).unwrap();
     pages
 }
 
@@ -120,7 +120,7 @@ fn commands() -> Vec<Command> {
     let compare = vec![
         Compare::Version { key: key.clone(), op: Cmp::Greater, version: 0 },
         Compare::Unchanged { from: key.clone(), to: to.clone(), since: Revision(9) },
-        Compare::Room { key: "n".into(), add: 1, max: 5 },
+        Compare::CounterFits { key: "n".into(), add: 1, max: 5 },
     ];
     let then = vec![Op::Add { key: "n".into(), add: 1 }, Op::Put { key: "l".into(), value: "v".into(), lease: 1 }];
     let otherwise = vec![Op::Delete { from: key.clone(), to: Some(to) }, Op::Range { from: key, to: None, limit: 1 }];
@@ -162,7 +162,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
         (LOG, join_records(log.chunks(SECTOR_BYTES).filter_map(used))),
         (SNAPSHOT, join_records(plain)),
         (ENTRIES, join_records(entries)),
-        (STORED_OBJECT, stored::of_value("v1", object, &[("spec.nodeName".into(), "a".into())])),
+        (STORED_OBJECT, stored::from_value("v1", object, &[("spec.nodeName".into(), "a".into())])),
     ]
     .map(|(kind, rest)| [vec![kind], rest].concat())
     .into()

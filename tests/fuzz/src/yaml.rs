@@ -6,7 +6,7 @@ use knarr_value::{Value, json, yaml};
 use crate::objects::{self, equal};
 
 pub fn run(data: &[u8]) {
-    let Ok(roots) = yaml::nodes(data) else { return };
+    let Ok(roots) = yaml::parse_nodes(data) else { return };
     for root in roots {
         let Ok(document) = root.read() else { continue };
         let line = root.line_of(&path_to_a_leaf(&document.value, data.len()));

@@ -1,18 +1,18 @@
 //! The type checker. It assigns a type to every node and overloads to every call, and reports mismatches.
 
-use crate::compiler::types::{Known, Param, Type, most_general};
+use crate::compiler::types::{Param, Substitution, Type, most_general};
 use crate::library::signatures::{self, Overload};
 use crate::syntax::ast::{Ast, Fold, Id, Literal, Node};
 use crate::syntax::issues::Issue;
 use knarr_value::Str;
 
 /// The types and overloads of all nodes.
-pub struct Checked {
+pub struct TypeInfo {
     types: Vec<Type>,
     overloads: Vec<Vec<&'static Overload>>,
 }
 
-impl Checked {
+impl TypeInfo {
     pub fn type_of(&self, id: Id) -> &Type {
         &self.types[id.index()]
     }
@@ -26,7 +26,7 @@ impl Checked {
 struct Checker<'a> {
     ast: &'a mut Ast,
     issues: &'a mut Vec<Issue>,
-    known: Known,
+    substitution: Substitution,
     params: u32,
     /// The variables in scope, innermost last.
     variables: Vec<(Str, Type)>,
@@ -36,33 +36,33 @@ struct Checker<'a> {
 
 /// Checks the tree below `root`. Names of types, and calls such as `sets.contains()`, are only recognized here; their nodes
 /// are replaced. The result is complete if there are no new issues.
-pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> Checked {
+pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> TypeInfo {
     let n = ast.len();
     let mut checker = Checker {
         ast,
         issues,
-        known: Known::default(),
+        substitution: Substitution::default(),
         params: 0,
         variables: variables.to_vec(),
         types: vec![None; n],
         overloads: vec![Vec::new(); n],
     };
     checker.check(root);
-    let Checker { known, types, overloads, issues, .. } = checker;
-    let types = types.into_iter().map(|t| t.map_or(Type::Error, |t| known.fill(&t, true))).collect();
+    let Checker { substitution: known, types, overloads, issues, .. } = checker;
+    let types = types.into_iter().map(|t| t.map_or(Type::Error, |t| known.resolve(&t, true))).collect();
     if known.is_exhausted() {
         *issues = vec![Issue { at: None, message: "the types of the expression are too large".to_owned() }];
     }
-    Checked { types, overloads }
+    TypeInfo { types, overloads }
 }
 
 impl Checker<'_> {
-    fn issue(&mut self, id: Id, message: String) {
-        self.issues.push(Issue::new(self.ast.at(id), message));
+    fn report(&mut self, id: Id, message: String) {
+        self.issues.push(Issue::new(self.ast.offset(id), message));
     }
 
-    fn mismatch(&mut self, id: Id, expected: &Type, found: &Type) {
-        self.issue(id, format!("expected type '{expected}' but found '{found}'"));
+    fn report_mismatch(&mut self, id: Id, expected: &Type, found: &Type) {
+        self.report(id, format!("expected type '{expected}' but found '{found}'"));
     }
 
     fn type_of(&self, id: Id) -> Type {
@@ -80,7 +80,7 @@ impl Checker<'_> {
             return t.clone();
         }
         let t = match self.ast.node(id).clone() {
-            Node::Wrong => Type::Error,
+            Node::Invalid => Type::Error,
             Node::Literal(literal) => match literal {
                 Literal::Null => Type::Null,
                 Literal::Bool(_) => Type::Bool,
@@ -90,16 +90,16 @@ impl Checker<'_> {
                 Literal::Str(_) => Type::Str,
                 Literal::Bytes(_) => Type::Bytes,
             },
-            Node::Ident(name) => self.ident(id, &name).unwrap_or_else(|| self.undeclared(id, &name)),
+            Node::Ident(name) => self.check_ident(id, &name).unwrap_or_else(|| self.report_undeclared(id, &name)),
             Node::TypeName(_) => self.type_of(id),
-            Node::Select { operand, field, test } => self.select(id, operand, &field, test),
-            Node::Call { function, target, args } => self.call(id, &function, target, &args),
+            Node::Select { operand, field, test } => self.check_select(id, operand, &field, test),
+            Node::Call { function, target, args } => self.check_call(id, &function, target, &args),
             Node::List(elements) => {
                 let mut joined = None;
                 for element in elements {
                     let t = self.check(element.value);
-                    let t = self.unwrapped(element.value, t, element.optional);
-                    joined = Some(self.join(joined, t));
+                    let t = self.unwrap_optional(element.value, t, element.optional);
+                    joined = Some(self.join_types(joined, t));
                 }
                 Type::list(joined.unwrap_or_else(|| self.new_param()))
             }
@@ -107,31 +107,31 @@ impl Checker<'_> {
                 let (mut keys, mut values) = (None, None);
                 for entry in entries {
                     let key = self.check(entry.key);
-                    keys = Some(self.join(keys, key));
+                    keys = Some(self.join_types(keys, key));
                     let value = self.check(entry.value);
-                    let value = self.unwrapped(entry.value, value, entry.optional);
-                    values = Some(self.join(values, value));
+                    let value = self.unwrap_optional(entry.value, value, entry.optional);
+                    values = Some(self.join_types(values, value));
                 }
                 let key = keys.unwrap_or_else(|| self.new_param());
                 Type::map(key, values.unwrap_or_else(|| self.new_param()))
             }
-            Node::Message(name) => self.undeclared(id, &name),
-            Node::Fold(fold) => self.fold(&fold),
+            Node::Message(name) => self.report_undeclared(id, &name),
+            Node::Fold(fold) => self.check_fold(&fold),
         };
         // Substitution also checks the type's size, so later stages never see an oversized type.
-        self.known.fill(&t, false);
-        let t = if self.known.is_exhausted() { Type::Error } else { t };
+        self.substitution.resolve(&t, false);
+        let t = if self.substitution.is_exhausted() { Type::Error } else { t };
         self.types[id.index()] = Some(t.clone());
         t
     }
 
-    fn undeclared(&mut self, id: Id, name: &str) -> Type {
-        self.issue(id, format!("undeclared reference to '{name}' (in container '')"));
+    fn report_undeclared(&mut self, id: Id, name: &str) -> Type {
+        self.report(id, format!("undeclared reference to '{name}' (in container '')"));
         Type::Error
     }
 
     /// The type of a variable, or of a type's name. A leading dot means the same here, because nothing has a namespace.
-    fn ident(&mut self, id: Id, name: &str) -> Option<Type> {
+    fn check_ident(&mut self, id: Id, name: &str) -> Option<Type> {
         let plain = name.strip_prefix('.').unwrap_or(name);
         if let Some((name, t)) = self.variables.iter().rev().find(|(n, _)| n == plain).cloned() {
             self.ast.replace(id, Node::Ident(name));
@@ -142,22 +142,22 @@ impl Checker<'_> {
         Some(Type::Type(Some(named.into())))
     }
 
-    fn select(&mut self, id: Id, operand: Id, field: &str, test: bool) -> Type {
+    fn check_select(&mut self, id: Id, operand: Id, field: &str, test: bool) -> Type {
         if !test
             && let Some(name) = self.ast.qualified_name(id)
             && (signatures::type_by_name(&name).is_some() || self.variables.iter().any(|(n, _)| *n == name))
-            && let Some(t) = self.ident(id, &name)
+            && let Some(t) = self.check_ident(id, &name)
         {
             return t;
         }
-        let t = self.field(id, operand, field, false);
-        if test { Type::Bool } else { self.known.fill(&t, false) }
+        let t = self.field_type(id, operand, field, false);
+        if test { Type::Bool } else { self.substitution.resolve(&t, false) }
     }
 
     /// The type of `operand.field`. A field of an optional value is optional.
-    fn field(&mut self, id: Id, operand: Id, field: &str, optional: bool) -> Type {
+    fn field_type(&mut self, id: Id, operand: Id, field: &str, optional: bool) -> Type {
         let t = self.check(operand);
-        let t = self.known.fill(&t, false);
+        let t = self.substitution.resolve(&t, false);
         let (t, optional) = match &t {
             Type::Optional(inner) => (Type::clone(inner), true),
             _ => (t, optional),
@@ -167,28 +167,28 @@ impl Checker<'_> {
             Type::Object(name, decl) => match decl.field(field) {
                 Some(found) => found.decl.type_named(&format!("{name}.{field}")),
                 None => {
-                    self.issue(id, format!("undefined field '{field}'"));
+                    self.report(id, format!("undefined field '{field}'"));
                     Type::Error
                 }
             },
             Type::Struct(object) => match object.fields.iter().find(|(name, _)| name == field) {
                 Some((_, t)) => t.clone(),
                 None => {
-                    self.issue(id, format!("undefined field '{field}'"));
+                    self.report(id, format!("undefined field '{field}'"));
                     Type::Error
                 }
             },
             Type::Library(name) if name.starts_with("kubernetes.") => {
-                self.issue(id, format!("unexpected failed resolution of '{name}'"));
+                self.report(id, format!("unexpected failed resolution of '{name}'"));
                 Type::Error
             }
             Type::Param(_) => {
-                self.known.agree(&[(&Type::Dyn, &t)]);
+                self.substitution.unify(&[(&Type::Dyn, &t)]);
                 Type::Dyn
             }
             _ => {
                 if !t.is_dyn_or_error() {
-                    self.issue(id, format!("type '{t}' does not support field selection"));
+                    self.report(id, format!("type '{t}' does not support field selection"));
                 }
                 Type::Dyn
             }
@@ -196,13 +196,13 @@ impl Checker<'_> {
         if optional { Type::optional(result) } else { result }
     }
 
-    fn call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Type {
+    fn check_call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Type {
         if function == "_?._"
             && let Node::Literal(Literal::Str(field)) = self.ast.node(args[1]).clone()
         {
             self.check(args[1]);
-            let t = self.field(id, args[0], &field, true);
-            return self.known.fill(&t, false);
+            let t = self.field_type(id, args[0], &field, true);
+            return self.substitution.resolve(&t, false);
         }
         for arg in args {
             self.check(*arg);
@@ -210,8 +210,8 @@ impl Checker<'_> {
         let plain = function.strip_prefix('.').unwrap_or(function);
         let Some(target) = target else {
             return match signatures::find(plain) {
-                Some(overloads) => self.resolve(id, plain, overloads, None, args),
-                None => self.undeclared(id, function),
+                Some(overloads) => self.resolve_overload(id, plain, overloads, None, args),
+                None => self.report_undeclared(id, function),
             };
         };
         // `sets.contains(a, b)` is a function with a dot in its name, not a method of `sets`.
@@ -220,17 +220,17 @@ impl Checker<'_> {
             if let Some(overloads) = signatures::find(&name) {
                 let call = Node::Call { function: name.as_str().into(), target: None, args: args.to_vec() };
                 self.ast.replace(id, call);
-                return self.resolve(id, &name, overloads, None, args);
+                return self.resolve_overload(id, &name, overloads, None, args);
             }
         }
         self.check(target);
         match signatures::find(function) {
-            Some(overloads) => self.resolve(id, function, overloads, Some(target), args),
-            None => self.undeclared(id, function),
+            Some(overloads) => self.resolve_overload(id, function, overloads, Some(target), args),
+            None => self.report_undeclared(id, function),
         }
     }
 
-    fn resolve(
+    fn resolve_overload(
         &mut self,
         id: Id,
         function: &str,
@@ -242,8 +242,8 @@ impl Checker<'_> {
         if matches!(function, "_&&_" | "_||_") {
             let mut fits = true;
             for (arg, t) in args.iter().zip(&given) {
-                if !self.known.agree(&[(t, &Type::Bool)]) {
-                    self.mismatch(*arg, &Type::Bool, t);
+                if !self.substitution.unify(&[(t, &Type::Bool)]) {
+                    self.report_mismatch(*arg, &Type::Bool, t);
                     fits = false;
                 }
             }
@@ -253,71 +253,71 @@ impl Checker<'_> {
         let mut result: Option<Type> = None;
         for overload in overloads.iter().filter(|o| o.member == target.is_some() && o.args.len() == given.len()) {
             // Each call gets fresh type parameters.
-            let mut fresh = Known::default();
-            for letter in &overload.letters {
+            let mut fresh = Substitution::default();
+            for letter in &overload.type_params {
                 fresh.set(Param::Letter(*letter), self.new_param());
             }
-            let expected: Vec<Type> = overload.args.iter().map(|t| fresh.fill(t, false)).collect();
-            if !self.known.agree(&given.iter().zip(&expected).collect::<Vec<_>>()) {
+            let expected: Vec<Type> = overload.args.iter().map(|t| fresh.resolve(t, false)).collect();
+            if !self.substitution.unify(&given.iter().zip(&expected).collect::<Vec<_>>()) {
                 continue;
             }
             self.overloads[id.index()].push(overload);
-            let t = self.known.fill(&fresh.fill(&overload.result, false), false);
+            let t = self.substitution.resolve(&fresh.resolve(&overload.result, false), false);
             result = Some(match result {
                 Some(Type::Dyn) => Type::Dyn,
-                Some(first) if !t.is(&first, false) => Type::Dyn,
+                Some(first) if !t.equals(&first, false) => Type::Dyn,
                 Some(first) => first,
                 None => t,
             });
         }
         result.unwrap_or_else(|| {
-            let mut shown: Vec<String> = given.iter().map(|t| self.known.fill(t, true).to_string()).collect();
+            let mut shown: Vec<String> = given.iter().map(|t| self.substitution.resolve(t, true).to_string()).collect();
             let before = if target.is_some() { shown.remove(0) + "." } else { String::new() };
             let signature = format!("{before}({})", shown.join(", "));
-            self.issue(id, format!("found no matching overload for '{function}' applied to '{signature}'"));
+            self.report(id, format!("found no matching overload for '{function}' applied to '{signature}'"));
             Type::Error
         })
     }
 
     /// Returns the inner type of an optional element such as `?x`.
-    fn unwrapped(&mut self, id: Id, t: Type, optional: bool) -> Type {
+    fn unwrap_optional(&mut self, id: Id, t: Type, optional: bool) -> Type {
         match &t {
             _ if !optional => t,
             Type::Optional(inner) => Type::clone(inner),
             Type::Dyn => t,
             _ => {
-                self.mismatch(id, &Type::optional(t.clone()), &t);
+                self.report_mismatch(id, &Type::optional(t.clone()), &t);
                 t
             }
         }
     }
 
     /// The type of a literal's elements. Mixed ones are refused later (`lint.rs`), except as arguments of format().
-    fn join(&mut self, joined: Option<Type>, t: Type) -> Type {
+    fn join_types(&mut self, joined: Option<Type>, t: Type) -> Type {
         match joined {
             None => t,
-            Some(joined) if self.known.agree(&[(&joined, &t)]) => most_general(&joined, &t).clone(),
+            Some(joined) if self.substitution.unify(&[(&joined, &t)]) => most_general(&joined, &t).clone(),
             Some(_) => Type::Dyn,
         }
     }
 
-    fn fold(&mut self, fold: &Fold) -> Type {
+    fn check_fold(&mut self, fold: &Fold) -> Type {
         let range = self.check(fold.range);
         let accumulator = self.check(fold.init);
-        let range_type = self.known.fill(&range, false);
+        let range_type = self.substitution.resolve(&range, false);
         let (first, second) = match &range_type {
             Type::List(element) if fold.second.is_some() => (Type::Int, Type::clone(element)),
             Type::List(element) => (Type::clone(element), Type::Dyn),
             Type::Map(pair) => (pair.0.clone(), pair.1.clone()),
             Type::Dyn | Type::Error | Type::Param(_) => {
-                self.known.agree(&[(&Type::Dyn, &range_type)]);
+                self.substitution.unify(&[(&Type::Dyn, &range_type)]);
                 (Type::Dyn, Type::Dyn)
             }
             other => {
                 let message = format!(
                     "expression of type '{other}' cannot be range of a comprehension (must be list, map, or dynamic)"
                 );
-                self.issue(fold.range, message);
+                self.report(fold.range, message);
                 (Type::Error, Type::Error)
             }
         };
@@ -327,13 +327,13 @@ impl Checker<'_> {
         self.variables.extend(fold.second.clone().map(|name| (name, second)));
         for (id, expected) in [(fold.condition, Type::Bool), (fold.step, accumulator)] {
             let t = self.check(id);
-            if !self.known.agree(&[(&expected, &t)]) {
-                self.mismatch(id, &expected, &t);
+            if !self.substitution.unify(&[(&expected, &t)]) {
+                self.report_mismatch(id, &expected, &t);
             }
         }
         self.variables.truncate(outside + 1);
         let t = self.check(fold.result);
         self.variables.truncate(outside);
-        self.known.fill(&t, false)
+        self.substitution.resolve(&t, false)
     }
 }

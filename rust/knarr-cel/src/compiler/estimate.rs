@@ -1,15 +1,15 @@
 //! Estimates the worst-case cost of an expression from the size limits of its data. Kubernetes rejects rules by this
 //! number, so the estimate follows it exactly, quirks included.
 
-use crate::compiler::check::Checked;
+use crate::compiler::check::TypeInfo;
 use crate::compiler::types::Type;
-use crate::library::signatures::Price;
+use crate::library::signatures::CostRule;
 use crate::schema::{Decl, Kind};
 use crate::syntax::ast::{Ast, Fold, Form, Id, Literal, Node};
 use knarr_value::Str;
 
-const READ: f64 = 0.1;
-const MATCH: f64 = 0.25;
+const READ_COST: f64 = 0.1;
+const REGEX_COST: f64 = 0.25;
 
 /// The lower and upper bound of a size or a cost. Arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -39,7 +39,7 @@ impl Range {
         Range { min: scale(self.min), max: scale(self.max) }
     }
 
-    fn or(self, other: Self) -> Self {
+    fn union(self, other: Self) -> Self {
         Range { min: self.min.min(other.min), max: self.max.max(other.max) }
     }
 }
@@ -59,7 +59,7 @@ type Path = Vec<Step>;
 
 /// The size bounds of the entries of a list or map.
 #[derive(Clone, Copy, Debug)]
-struct Entries {
+struct EntrySizes {
     list: bool,
     keys: Range,
     values: Range,
@@ -69,24 +69,24 @@ struct Local {
     name: Str,
     path: Path,
     size: Option<Range>,
-    entries: Option<Entries>,
+    entries: Option<EntrySizes>,
 }
 
-struct Estimate<'a> {
+struct Estimator<'a> {
     ast: &'a Ast,
-    checked: &'a Checked,
+    checked: &'a TypeInfo,
     root: &'a Decl,
     locals: Vec<Local>,
     costs: Vec<Option<Range>>,
     paths: Vec<Path>,
     sizes: Vec<Option<Range>>,
-    entries: Vec<Option<Entries>>,
+    entries: Vec<Option<EntrySizes>>,
 }
 
 /// The cost of the expression at `root`. `decl` is what its variables refer to.
-pub fn estimate(ast: &Ast, root: Id, checked: &Checked, decl: &Decl) -> Range {
+pub fn estimate(ast: &Ast, root: Id, checked: &TypeInfo, decl: &Decl) -> Range {
     let n = ast.len();
-    let mut estimate = Estimate {
+    let mut estimate = Estimator {
         ast,
         checked,
         root: decl,
@@ -99,13 +99,13 @@ pub fn estimate(ast: &Ast, root: Id, checked: &Checked, decl: &Decl) -> Range {
     estimate.cost(root)
 }
 
-impl Estimate<'_> {
+impl Estimator<'_> {
     fn cost(&mut self, id: Id) -> Range {
         if let Some(cost) = self.costs[id.index()] {
             return cost;
         }
         let cost = match self.ast.node(id).clone() {
-            Node::Wrong | Node::Message(_) | Node::Literal(_) => Range::exactly(0),
+            Node::Invalid | Node::Message(_) | Node::Literal(_) => Range::exactly(0),
             Node::TypeName(_) => {
                 self.paths[id.index()] = vec![Step::Root];
                 Range::exactly(1)
@@ -132,9 +132,9 @@ impl Estimate<'_> {
                 let mut cost = Range::exactly(10);
                 for element in elements {
                     cost = cost.plus(self.cost(element.value));
-                    values = values.or(self.size(element.value));
+                    values = values.union(self.size(element.value));
                 }
-                self.entries[id.index()] = Some(Entries { list: true, keys: Range::exactly(1), values });
+                self.entries[id.index()] = Some(EntrySizes { list: true, keys: Range::exactly(1), values });
                 cost
             }
             Node::Map(entries) => {
@@ -143,15 +143,15 @@ impl Estimate<'_> {
                 let mut cost = Range::exactly(30);
                 for entry in entries {
                     cost = cost.plus(self.cost(entry.key)).plus(self.cost(entry.value));
-                    keys = keys.or(self.size(entry.key));
-                    values = values.or(self.size(entry.value));
+                    keys = keys.union(self.size(entry.key));
+                    values = values.union(self.size(entry.value));
                 }
-                self.entries[id.index()] = Some(Entries { list: false, keys, values });
+                self.entries[id.index()] = Some(EntrySizes { list: false, keys, values });
                 cost
             }
-            Node::Call { function, target, args } => self.call(id, &function, target, &args),
-            Node::Fold(fold) if matches!(fold.form, Form::Bind { .. }) => self.bind(id, &fold),
-            Node::Fold(fold) => self.fold(id, &fold),
+            Node::Call { function, target, args } => self.estimate_call(id, &function, target, &args),
+            Node::Fold(fold) if matches!(fold.form, Form::Bind { .. }) => self.estimate_bind(id, &fold),
+            Node::Fold(fold) => self.estimate_fold(id, &fold),
         };
         self.costs[id.index()] = Some(cost);
         cost
@@ -177,7 +177,7 @@ impl Estimate<'_> {
     }
 
     /// The size that the schema allows at a path.
-    fn declared(&self, path: &[Step]) -> Option<Range> {
+    fn declared_size(&self, path: &[Step]) -> Option<Range> {
         let (_, steps) = path.split_first()?;
         let mut decl = self.root;
         for step in steps {
@@ -208,7 +208,7 @@ impl Estimate<'_> {
             Node::Map(entries) => return Some(Range::exactly(entries.len() as u64)),
             _ => {}
         }
-        if let Some(size) = self.declared(&self.path(id)) {
+        if let Some(size) = self.declared_size(&self.path(id)) {
             self.sizes[id.index()] = Some(size);
             return Some(size);
         }
@@ -225,14 +225,14 @@ impl Estimate<'_> {
         self.known_size(id).unwrap_or(UNKNOWN)
     }
 
-    fn entries_of(&self, id: Id) -> Option<Entries> {
+    fn entries_of(&self, id: Id) -> Option<EntrySizes> {
         self.entries[id.index()].or_else(|| match self.ast.node(id) {
             Node::Ident(name) => self.local(name).and_then(|local| local.entries),
             _ => None,
         })
     }
 
-    fn call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Range {
+    fn estimate_call(&mut self, id: Id, function: &str, target: Option<Id>, args: &[Id]) -> Range {
         if function == "dyn" {
             let cost = self.cost(args[0]).plus(Range::exactly(1));
             self.sizes[id.index()] = self.known_size(args[0]);
@@ -249,31 +249,31 @@ impl Estimate<'_> {
             .collect();
         let of_args = costs.iter().fold(Range::exactly(0), |sum, cost| sum.plus(*cost));
         let of_target = target.map_or(Range::exactly(0), |target| self.cost(target));
-        let mut prices: Vec<Price> = self.checked.overloads(id).iter().map(|o| o.price).collect();
+        let mut prices: Vec<CostRule> = self.checked.overloads(id).iter().map(|o| o.price).collect();
         if function == "_?._" {
-            prices.push(Price::Unit);
+            prices.push(CostRule::Unit);
         }
         let mut cost = Range { min: u64::MAX, max: 0 };
         let mut size: Option<Range> = None;
         for price in prices {
             let (own, result) = match price {
-                Price::And | Price::Or => (Range { min: costs[0].min, max: of_args.max }, None),
-                Price::If => {
-                    let result = self.size(args[1]).or(self.size(args[2]));
-                    self.entries[id.index()] = both(self.entries_of(args[1]), self.entries_of(args[2]));
-                    (costs[0].plus(costs[1].or(costs[2])), Some(result))
+                CostRule::And | CostRule::Or => (Range { min: costs[0].min, max: of_args.max }, None),
+                CostRule::If => {
+                    let result = self.size(args[1]).union(self.size(args[2]));
+                    self.entries[id.index()] = union_entries(self.entries_of(args[1]), self.entries_of(args[2]));
+                    (costs[0].plus(costs[1].union(costs[2])), Some(result))
                 }
                 price => {
-                    let (own, result) = self.price(id, function, price, target, args);
+                    let (own, result) = self.call_cost(id, function, price, target, args);
                     (own.plus(of_args), result)
                 }
             };
-            cost = cost.or(own);
+            cost = cost.union(own);
             size = match (size, result) {
-                (Some(size), Some(result)) => Some(size.or(result)),
+                (Some(size), Some(result)) => Some(size.union(result)),
                 (size, result) => size.or(result),
             };
-            if matches!(price, Price::IndexList | Price::IndexMap) {
+            if matches!(price, CostRule::IndexList | CostRule::IndexMap) {
                 size = self.entries_of(args[0]).map(|entries| entries.values);
                 self.paths[id.index()] = self.path_to(args[0], Step::Items);
             }
@@ -288,11 +288,11 @@ impl Estimate<'_> {
     }
 
     /// Returns the cost of a call, excluding its arguments, and the size of its result.
-    fn price(
+    fn call_cost(
         &mut self,
         id: Id,
         function: &str,
-        price: Price,
+        price: CostRule,
         target: Option<Id>,
         args: &[Id],
     ) -> (Range, Option<Range>) {
@@ -301,93 +301,97 @@ impl Estimate<'_> {
         let of_target = target.map_or(UNKNOWN, |target| self.size(target));
         let one = Range::exactly(1);
         match price {
-            Price::Equals if function == "_==_" && is_small(self.checked.type_of(args[0])) => (one, None),
-            Price::Equals | Price::Order => {
+            CostRule::Equals if function == "_==_" && is_fixed_size(self.checked.type_of(args[0])) => (one, None),
+            CostRule::Equals | CostRule::Order => {
                 let max = first.max.min(second.max);
-                (Range { min: u64::from(max > 0), max }.scaled(READ), None)
+                (Range { min: u64::from(max > 0), max }.scaled(READ_COST), None)
             }
-            Price::Add | Price::Concat => {
+            CostRule::Add | CostRule::Concat => {
                 let size = first.plus(second);
-                if let Some(entries) = both(self.entries_of(args[0]), self.entries_of(args[1])) {
+                if let Some(entries) = union_entries(self.entries_of(args[0]), self.entries_of(args[1])) {
                     self.entries[id.index()] = Some(entries);
                 }
-                (if price == Price::Add { one } else { size.scaled(READ) }, Some(size))
+                (if price == CostRule::Add { one } else { size.scaled(READ_COST) }, Some(size))
             }
-            Price::InList => (second.scaled(1.0), None),
-            Price::Affix | Price::Parse => (first.scaled(READ), None),
-            Price::ParseUrl => (first.scaled(READ), Some(first)),
-            Price::ParseTarget => (of_target.scaled(READ), Some(of_target)),
-            Price::Canonical => (first.scaled(2.0 * READ), None),
-            Price::Contains => (of_target.scaled(READ).times(first.scaled(READ)), None),
-            Price::Matches => (of_target.plus(one).scaled(READ).times(first.scaled(MATCH)), None),
-            Price::Find => {
-                let cost = of_target.plus(one).scaled(READ).times(first.scaled(MATCH));
+            CostRule::InList => (second.scaled(1.0), None),
+            CostRule::Affix | CostRule::Parse => (first.scaled(READ_COST), None),
+            CostRule::ParseUrl => (first.scaled(READ_COST), Some(first)),
+            CostRule::ParseTarget => (of_target.scaled(READ_COST), Some(of_target)),
+            CostRule::Canonical => (first.scaled(2.0 * READ_COST), None),
+            CostRule::Contains => (of_target.scaled(READ_COST).times(first.scaled(READ_COST)), None),
+            CostRule::Matches => (of_target.plus(one).scaled(READ_COST).times(first.scaled(REGEX_COST)), None),
+            CostRule::Find => {
+                let cost = of_target.plus(one).scaled(READ_COST).times(first.scaled(REGEX_COST));
                 (cost, Some(Range { min: 0, max: of_target.max }))
             }
-            Price::BytesOfString => {
-                (first.scaled(READ), Some(Range { min: first.min, max: first.max.wrapping_mul(4) }))
+            CostRule::BytesOfString => {
+                (first.scaled(READ_COST), Some(Range { min: first.min, max: first.max.wrapping_mul(4) }))
             }
-            Price::StringOfBytes => (first.scaled(READ), Some(Range { min: first.min / 4, max: first.max })),
-            Price::Quote => {
+            CostRule::StringOfBytes => (first.scaled(READ_COST), Some(Range { min: first.min / 4, max: first.max })),
+            CostRule::Quote => {
                 let max = first.max.wrapping_mul(2).wrapping_add(2);
-                (first.scaled(READ), Some(Range { min: first.min + 2, max }))
+                (first.scaled(READ_COST), Some(Range { min: first.min + 2, max }))
             }
-            Price::Format => (of_target.scaled(READ), None),
-            Price::Traverse => (self.traverse(target, of_target), None),
-            Price::Replace => (of_target.scaled(2.0 * READ), Some(replaced(of_target, first, second))),
-            Price::Split => {
+            CostRule::Format => (of_target.scaled(READ_COST), None),
+            CostRule::Traverse => (self.traversal_cost(target, of_target), None),
+            CostRule::Replace => {
+                (of_target.scaled(2.0 * READ_COST), Some(size_after_replace(of_target, first, second)))
+            }
+            CostRule::Split => {
                 let limit = match args.get(1).map(|arg| self.ast.node(*arg)) {
                     Some(Node::Literal(Literal::Int(n))) => *n as u64,
                     _ => of_target.max,
                 };
-                (of_target.scaled(2.0 * READ), Some(Range { min: 0, max: limit }))
+                (of_target.scaled(2.0 * READ_COST), Some(Range { min: 0, max: limit }))
             }
-            Price::Join => {
+            CostRule::Join => {
                 let items = match target.map(|target| self.checked.type_of(target)) {
-                    Some(Type::List(_)) => of_target.times(self.items(target)),
+                    Some(Type::List(_)) => of_target.times(self.item_size(target)),
                     _ => Range::exactly(0),
                 };
                 let between = Range { min: of_target.min.saturating_sub(1), max: of_target.max.saturating_sub(1) };
                 let size = if args.is_empty() { items } else { items.plus(first.times(between)) };
-                (size.scaled(READ), Some(size))
+                (size.scaled(READ_COST), Some(size))
             }
             // An address has 4 to 16 bytes; two of them are compared.
-            Price::ContainsIp => (Range { min: 1, max: 4 }, None),
-            Price::ContainsIpString => (Range { min: 1, max: 4 }.plus(first.scaled(READ)), None),
-            Price::ContainsCidr => (Range { min: 3, max: 7 }, None),
-            Price::ContainsCidrString => (Range { min: 3, max: 7 }.plus(first.scaled(READ)), None),
-            Price::Validate => (first.scaled(READ).scaled(128.0 * MATCH), None),
-            Price::Sets(times) => (first.times(second).scaled(times as f64).plus(one), None),
+            CostRule::ContainsIp => (Range { min: 1, max: 4 }, None),
+            CostRule::ContainsIpString => (Range { min: 1, max: 4 }.plus(first.scaled(READ_COST)), None),
+            CostRule::ContainsCidr => (Range { min: 3, max: 7 }, None),
+            CostRule::ContainsCidrString => (Range { min: 3, max: 7 }.plus(first.scaled(READ_COST)), None),
+            CostRule::Validate => (first.scaled(READ_COST).scaled(128.0 * REGEX_COST), None),
+            CostRule::Sets(times) => (first.times(second).scaled(times as f64).plus(one), None),
             // Only policies use the authorizer, and their costs are never estimated.
-            Price::Authorize | Price::Selector => (UNKNOWN, None),
-            Price::Unit | Price::IndexList | Price::IndexMap | Price::And | Price::Or | Price::If => (one, None),
+            CostRule::Authorize | CostRule::Selector => (UNKNOWN, None),
+            CostRule::Unit | CostRule::IndexList | CostRule::IndexMap | CostRule::And | CostRule::Or | CostRule::If => {
+                (one, None)
+            }
         }
     }
 
     /// The size of a list's elements.
-    fn items(&self, list: Option<Id>) -> Range {
+    fn item_size(&self, list: Option<Id>) -> Range {
         let path = list.map_or_else(Vec::new, |list| self.path(list));
         // Only values that are read from a variable have a path.
-        let declared = if path.is_empty() { None } else { self.declared(&[path, vec![Step::Items]].concat()) };
+        let declared = if path.is_empty() { None } else { self.declared_size(&[path, vec![Step::Items]].concat()) };
         declared.unwrap_or(UNKNOWN)
     }
 
-    fn traverse(&self, target: Option<Id>, size: Range) -> Range {
+    fn traversal_cost(&self, target: Option<Id>, size: Range) -> Range {
         match target.map(|target| self.checked.type_of(target)) {
             Some(Type::List(element)) => {
                 let mut each = Range::exactly(1);
                 if matches!(**element, Type::Str | Type::Bytes) {
-                    each = each.plus(self.items(target).scaled(READ));
+                    each = each.plus(self.item_size(target).scaled(READ_COST));
                 }
                 size.times(each)
             }
-            _ => size.scaled(READ),
+            _ => size.scaled(READ_COST),
         }
     }
 
-    fn bind(&mut self, id: Id, fold: &Fold) -> Range {
+    fn estimate_bind(&mut self, id: Id, fold: &Fold) -> Range {
         let before = self.cost(fold.range).plus(self.cost(fold.init));
-        self.push(&fold.accumulator, fold.init);
+        self.push_local(&fold.accumulator, fold.init);
         let cost = before.plus(self.cost(fold.result));
         self.sizes[id.index()] = self.known_size(fold.result);
         self.entries[id.index()] = self.entries_of(fold.result);
@@ -395,7 +399,7 @@ impl Estimate<'_> {
         cost
     }
 
-    fn push(&mut self, name: &Str, value: Id) {
+    fn push_local(&mut self, name: &Str, value: Id) {
         let local = Local {
             name: name.clone(),
             path: self.path(value),
@@ -405,9 +409,9 @@ impl Estimate<'_> {
         self.locals.push(local);
     }
 
-    fn fold(&mut self, id: Id, fold: &Fold) -> Range {
+    fn estimate_fold(&mut self, id: Id, fold: &Fold) -> Range {
         let before = self.cost(fold.range).plus(self.cost(fold.init));
-        self.push(&fold.accumulator, fold.init);
+        self.push_local(&fold.accumulator, fold.init);
         let inside = self.entries_of(fold.range);
         let list = inside.map_or(matches!(self.checked.type_of(fold.range), Type::List(_)), |entries| entries.list);
         let keys = (if list { Step::Indices } else { Step::Keys }, inside.map(|entries| entries.keys));
@@ -440,9 +444,9 @@ impl Estimate<'_> {
     }
 }
 
-fn both(a: Option<Entries>, b: Option<Entries>) -> Option<Entries> {
+fn union_entries(a: Option<EntrySizes>, b: Option<EntrySizes>) -> Option<EntrySizes> {
     let (a, b) = (a?, b?);
-    Some(Entries { list: a.list, keys: a.keys.or(b.keys), values: a.values.or(b.values) })
+    Some(EntrySizes { list: a.list, keys: a.keys.union(b.keys), values: a.values.union(b.values) })
 }
 
 fn is_scalar(t: &Type) -> bool {
@@ -454,12 +458,12 @@ fn is_scalar(t: &Type) -> bool {
 }
 
 /// Whether this is a library type whose values are compared in constant time.
-fn is_small(t: &Type) -> bool {
+fn is_fixed_size(t: &Type) -> bool {
     matches!(t, Type::Library(_))
 }
 
 /// The size of a string after `replace(old, new)`.
-fn replaced(text: Range, old: Range, new: Range) -> Range {
+fn size_after_replace(text: Range, old: Range, new: Range) -> Range {
     let (count, kept) = if old.min == 0 {
         (text.max.saturating_add(1), text.max)
     } else if new.max <= old.min {

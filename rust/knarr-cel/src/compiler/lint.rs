@@ -1,7 +1,7 @@
 //! Finds well-typed expressions that always fail, such as `duration('x')`, `matches('(')` or `'%d'.format(['a'])`. It
 //! also rejects literals with mixed element types, which the checker accepts if one type is dynamic.
 
-use crate::compiler::check::Checked;
+use crate::compiler::check::TypeInfo;
 use crate::compiler::plan;
 use crate::compiler::types::Type;
 use crate::library::printf::{self, Clause};
@@ -11,18 +11,18 @@ use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
 
 struct Linter<'a> {
     ast: &'a Ast,
-    checked: &'a Checked,
+    checked: &'a TypeInfo,
     issues: &'a mut Vec<Issue>,
     seen: Vec<bool>,
 }
 
-pub fn lint(ast: &Ast, root: Id, checked: &Checked, issues: &mut Vec<Issue>) {
+pub fn lint(ast: &Ast, root: Id, checked: &TypeInfo, issues: &mut Vec<Issue>) {
     Linter { ast, checked, issues, seen: vec![false; ast.len()] }.visit(root, false);
 }
 
 impl Linter<'_> {
-    fn issue(&mut self, id: Id, message: String) {
-        self.issues.push(Issue::new(self.ast.at(id), message));
+    fn report(&mut self, id: Id, message: String) {
+        self.issues.push(Issue::new(self.ast.offset(id), message));
     }
 
     /// `mixed` is set inside the arguments of format(), where literals may mix types.
@@ -34,23 +34,23 @@ impl Linter<'_> {
             Node::Call { function, target, args } => {
                 mixed |= function == "format";
                 if let Some(Node::Literal(literal)) = args.first().map(|arg| self.ast.node(*arg))
-                    && !fits(function, literal)
+                    && !accepts_literal(function, literal)
                 {
-                    self.issue(args[0], format!("invalid {function} argument"));
+                    self.report(args[0], format!("invalid {function} argument"));
                 }
                 if function == "format"
                     && let Some(Node::Literal(Literal::Str(text))) = target.map(|target| self.ast.node(target))
                     && let Some(Node::List(elements)) = args.first().map(|arg| self.ast.node(*arg))
                 {
-                    self.format(id, text, elements);
+                    self.check_format(id, text, elements);
                 }
             }
             Node::List(elements) if !mixed => {
-                self.same(elements.iter().map(|e| (e.value, e.optional)), true);
+                self.check_same_type(elements.iter().map(|e| (e.value, e.optional)), true);
             }
             Node::Map(entries) if !mixed => {
-                self.same(entries.iter().map(|e| (e.key, false)), false);
-                self.same(entries.iter().map(|e| (e.value, e.optional)), false);
+                self.check_same_type(entries.iter().map(|e| (e.key, false)), false);
+                self.check_same_type(entries.iter().map(|e| (e.value, e.optional)), false);
             }
             _ => {}
         }
@@ -60,7 +60,7 @@ impl Linter<'_> {
     }
 
     /// Checks that all elements have the type of the first.
-    fn same(&mut self, elements: impl Iterator<Item = (Id, bool)>, only_once: bool) {
+    fn check_same_type(&mut self, elements: impl Iterator<Item = (Id, bool)>, only_once: bool) {
         let mut expected: Option<Type> = None;
         for (id, optional) in elements {
             let t = match self.checked.type_of(id) {
@@ -69,9 +69,9 @@ impl Linter<'_> {
             };
             match &expected {
                 None => expected = Some(t),
-                Some(first) if first.is(&t, true) => {}
+                Some(first) if first.equals(&t, true) => {}
                 Some(first) => {
-                    self.issue(id, format!("expected type '{first}' but found '{t}'"));
+                    self.report(id, format!("expected type '{first}' but found '{t}'"));
                     if only_once {
                         return;
                     }
@@ -80,31 +80,31 @@ impl Linter<'_> {
         }
     }
 
-    fn format(&mut self, id: Id, text: &str, elements: &[Element]) {
+    fn check_format(&mut self, id: Id, text: &str, elements: &[Element]) {
         let mut used = 0;
         let mut wrong = None;
-        let checked = printf::fill(text, elements.len(), |i, clause| {
+        let checked = printf::expand_clauses(text, elements.len(), |i, clause| {
             used = i + 1;
-            match self.unfit(elements[i].value, clause) {
+            match self.find_unformattable(elements[i].value, clause) {
                 None => Ok(String::new()),
                 Some(at) => {
                     wrong = Some(at);
-                    Err(printf::unfit(clause, self.checked.type_of(at).name()))
+                    Err(printf::type_error(clause, self.checked.type_of(at).name()))
                 }
             }
         });
         match checked {
-            Err(why) => self.issue(wrong.unwrap_or(id), why),
+            Err(why) => self.report(wrong.unwrap_or(id), why),
             Ok(_) if elements.len() > used => {
                 let n = elements.len();
-                self.issue(id, format!("too many arguments supplied to string.format (expected {used}, got {n})"));
+                self.report(id, format!("too many arguments supplied to string.format (expected {used}, got {n})"));
             }
             Ok(_) => {}
         }
     }
 
     /// Finds a node whose type the clause cannot format.
-    fn unfit(&self, id: Id, clause: Clause) -> Option<Id> {
+    fn find_unformattable(&self, id: Id, clause: Clause) -> Option<Id> {
         let t = self.checked.type_of(id);
         let fits = match (clause, t) {
             (_, Type::Dyn) => true,
@@ -121,14 +121,16 @@ impl Linter<'_> {
         if clause != Clause::Text || !matches!(self.ast.node(id), Node::List(_) | Node::Map(_)) {
             return None;
         }
-        self.ast.children(id).into_iter().find_map(|child| self.unfit(child, clause))
+        self.ast.children(id).into_iter().find_map(|child| self.find_unformattable(child, clause))
     }
 }
 
 /// Whether the first argument, a constant, is one that the function accepts.
-fn fits(function: &str, literal: &Literal) -> bool {
+fn accepts_literal(function: &str, literal: &Literal) -> bool {
     match (function, literal) {
-        ("duration" | "timestamp", _) => crate::library::numbers::convert(function, &plan::constant(literal)).is_ok(),
+        ("duration" | "timestamp", _) => {
+            crate::library::numbers::convert(function, &plan::literal_value(literal)).is_ok()
+        }
         ("matches", Literal::Str(pattern)) => compile(pattern, COMPILED_BYTES_MAX).is_ok(),
         _ => true,
     }

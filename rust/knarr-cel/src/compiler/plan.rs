@@ -1,12 +1,12 @@
 //! Turns the checked tree into an executable plan: resolves variables to slots, folds constants, and compiles regular
 //! expressions.
 
-use crate::compiler::check::Checked;
+use crate::compiler::check::TypeInfo;
 use crate::library::dispatch::{self, Function};
 use crate::library::numbers;
-use crate::library::signatures::{Overload, Price};
+use crate::library::signatures::{CostRule, Overload};
 use crate::runtime::cost;
-use crate::runtime::val::{OwnMap, Text, Val};
+use crate::runtime::val::{OwnedMap, Text, Val};
 use crate::syntax::ast::{Ast, Fold, Form, Id, Literal, Node};
 use knarr_value::Str;
 use knarr_value::pattern::{COMPILED_BYTES_MAX, compile};
@@ -37,25 +37,25 @@ pub enum Op {
     Compare {
         sides: Pair,
         accept: fn(Ordering) -> bool,
-        price: Price,
+        price: CostRule,
     },
     Arithmetic {
         sides: Pair,
         function: Binary,
-        price: Price,
+        price: CostRule,
     },
     Negate(Box<Op>),
     In {
         sides: Pair,
-        price: Price,
+        price: CostRule,
     },
     /// Membership in a constant list.
-    InSet(Box<Op>, OwnMap<'static>),
+    InSet(Box<Op>, OwnedMap<'static>),
     Call {
         name: Str,
         function: Function,
         args: Vec<Op>,
-        price: Price,
+        price: CostRule,
         guard: Guard,
     },
     /// A call whose second argument is a pattern. A constant pattern is compiled in advance.
@@ -63,7 +63,7 @@ pub enum Op {
         name: Str,
         args: Vec<Op>,
         pattern: Option<Regex>,
-        price: Price,
+        price: CostRule,
         guard: Guard,
     },
     /// `target.check(verb)`
@@ -99,7 +99,7 @@ pub type Binary = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::runtime::val::Result<
 pub struct Loop {
     pub range: Op,
     /// There is a second variable.
-    pub two: bool,
+    pub two_variables: bool,
     pub filter: Option<Op>,
     pub body: Op,
     pub kind: LoopKind,
@@ -124,23 +124,23 @@ impl Op {
 
 struct Planner<'a> {
     ast: &'a Ast,
-    checked: &'a Checked,
+    checked: &'a TypeInfo,
     variables: Vec<Str>,
 }
 
-type Planned = Result<Op, String>;
+type PlanResult = Result<Op, String>;
 
 /// Builds the plan. Fails if a constant subexpression cannot be evaluated.
-pub fn plan(ast: &Ast, root: Id, checked: &Checked, variables: Vec<Str>) -> Planned {
+pub fn plan(ast: &Ast, root: Id, checked: &TypeInfo, variables: Vec<Str>) -> PlanResult {
     Planner { ast, checked, variables }.plan(root)
 }
 
 impl Planner<'_> {
-    fn plan(&mut self, id: Id) -> Planned {
+    fn plan(&mut self, id: Id) -> PlanResult {
         Ok(match self.ast.node(id) {
             // The caller stops if there are issues.
-            Node::Wrong | Node::Message(_) => return Err("the expression has errors".to_owned()),
-            Node::Literal(literal) => Op::Constant(constant(literal)),
+            Node::Invalid | Node::Message(_) => return Err("the expression has errors".to_owned()),
+            Node::Literal(literal) => Op::Constant(literal_value(literal)),
             Node::TypeName(name) => Op::Constant(dispatch::type_value(name)),
             Node::Ident(name) => {
                 let place = self.variables.iter().rposition(|v| v == name);
@@ -169,7 +169,7 @@ impl Planner<'_> {
                     .map(|e| Ok::<_, String>((self.plan(e.key)?, self.plan(e.value)?, e.optional)))
                     .collect();
                 let planned = planned?;
-                let mut map = OwnMap::default();
+                let mut map = OwnedMap::default();
                 for (key, value, optional) in &planned {
                     let (Op::Constant(key), Op::Constant(value), false) = (key, value, optional) else {
                         return Ok(Op::Map(planned));
@@ -180,96 +180,96 @@ impl Planner<'_> {
             }
             Node::Call { function, target, args } => {
                 let args: Vec<Id> = target.iter().chain(args).copied().collect();
-                self.call(id, function, &args)?
+                self.plan_call(id, function, &args)?
             }
-            Node::Fold(fold) => self.fold(fold)?,
+            Node::Fold(fold) => self.plan_fold(fold)?,
         })
     }
 
-    fn pair(&mut self, args: &[Id]) -> Result<Pair, String> {
+    fn plan_pair(&mut self, args: &[Id]) -> Result<Pair, String> {
         Ok(Box::new((self.plan(args[0])?, self.plan(args[1])?)))
     }
 
-    fn call(&mut self, id: Id, function: &str, args: &[Id]) -> Planned {
-        let price = cost::of(self.checked.overloads(id));
+    fn plan_call(&mut self, id: Id, function: &str, args: &[Id]) -> PlanResult {
+        let price = cost::rule_for(self.checked.overloads(id));
         Ok(match function {
-            "_&&_" => Op::And(self.all(args)?),
-            "_||_" => Op::Or(self.all(args)?),
-            "_?_:_" => match Self::binding(self.ast, args[1]) {
-                Some((fold, used, flat)) => self.bind(args[0], fold, used, flat)?,
+            "_&&_" => Op::And(self.plan_all(args)?),
+            "_||_" => Op::Or(self.plan_all(args)?),
+            "_?_:_" => match Self::optional_binding(self.ast, args[1]) {
+                Some((fold, used, flat)) => self.plan_bind(args[0], fold, used, flat)?,
                 None => Op::If(Box::new([self.plan(args[0])?, self.plan(args[1])?, self.plan(args[2])?])),
             },
             "!_" => Op::Not(Box::new(self.plan(args[0])?)),
             "-_" => Op::Negate(Box::new(self.plan(args[0])?)),
-            "_==_" | "_!=_" => Op::Equal { sides: self.pair(args)?, negated: function == "_!=_" },
-            "_<_" => Op::Compare { sides: self.pair(args)?, accept: Ordering::is_lt, price },
-            "_<=_" => Op::Compare { sides: self.pair(args)?, accept: Ordering::is_le, price },
-            "_>_" => Op::Compare { sides: self.pair(args)?, accept: Ordering::is_gt, price },
-            "_>=_" => Op::Compare { sides: self.pair(args)?, accept: Ordering::is_ge, price },
-            "_+_" => Op::Arithmetic { sides: self.pair(args)?, function: numbers::add, price },
-            "_-_" => Op::Arithmetic { sides: self.pair(args)?, function: numbers::subtract, price },
-            "_*_" => Op::Arithmetic { sides: self.pair(args)?, function: numbers::multiply, price },
-            "_/_" => Op::Arithmetic { sides: self.pair(args)?, function: numbers::divide, price },
-            "_%_" => Op::Arithmetic { sides: self.pair(args)?, function: numbers::modulo, price },
-            "_[_]" => Op::Index(self.pair(args)?),
-            "_[?_]" => Op::OptionalIndex(self.pair(args)?),
+            "_==_" | "_!=_" => Op::Equal { sides: self.plan_pair(args)?, negated: function == "_!=_" },
+            "_<_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_lt, price },
+            "_<=_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_le, price },
+            "_>_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_gt, price },
+            "_>=_" => Op::Compare { sides: self.plan_pair(args)?, accept: Ordering::is_ge, price },
+            "_+_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::add, price },
+            "_-_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::subtract, price },
+            "_*_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::multiply, price },
+            "_/_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::divide, price },
+            "_%_" => Op::Arithmetic { sides: self.plan_pair(args)?, function: numbers::modulo, price },
+            "_[_]" => Op::Index(self.plan_pair(args)?),
+            "_[?_]" => Op::OptionalIndex(self.plan_pair(args)?),
             "_?._" => match self.ast.node(args[1]) {
                 Node::Literal(Literal::Str(field)) => Op::OptionalSelect(Box::new(self.plan(args[0])?), field.clone()),
-                _ => Op::OptionalIndex(self.pair(args)?),
+                _ => Op::OptionalIndex(self.plan_pair(args)?),
             },
             "@in" => {
-                let sides = self.pair(args)?;
+                let sides = self.plan_pair(args)?;
                 match &sides.1 {
                     // An empty list contains nothing, so the value is not evaluated.
-                    Op::Constant(Val::List(list)) if price == Price::InList && list.is_empty() => {
+                    Op::Constant(Val::List(list)) if price == CostRule::InList && list.is_empty() => {
                         Op::Constant(Val::Bool(false))
                     }
-                    Op::Constant(Val::List(list)) if price == Price::InList => match dispatch::constant_set(list) {
+                    Op::Constant(Val::List(list)) if price == CostRule::InList => match dispatch::constant_set(list) {
                         Some(set) => Op::InSet(Box::new(sides.0), set),
                         None => Op::In { sides, price },
                     },
                     _ => Op::In { sides, price },
                 }
             }
-            "or" | "orValue" => Op::Otherwise { sides: self.pair(args)?, value: function == "orValue" },
-            "check" => Op::Authorize(self.pair(args)?, self.guard(id, args)),
+            "or" | "orValue" => Op::Otherwise { sides: self.plan_pair(args)?, value: function == "orValue" },
+            "check" => Op::Authorize(self.plan_pair(args)?, self.guard(id, args)),
             "sum" => {
                 let of = self.checked.type_of(id).name().to_owned();
                 Op::Sum { list: Box::new(self.plan(args[0])?), of, guard: self.guard(id, args) }
             }
-            "matches" | "find" | "findAll" => self.regex(id, function, args, price)?,
+            "matches" | "find" | "findAll" => self.plan_regex(id, function, args, price)?,
             "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint" => {
                 match self.plan(args[0])? {
                     Op::Constant(value) => {
                         Op::Constant(numbers::convert(function, &value).map_err(|fault| fault.to_string())?)
                     }
-                    arg => self.named(id, function, vec![arg], args),
+                    arg => self.plan_function(id, function, vec![arg], args),
                 }
             }
             _ => {
-                let planned = self.all(args)?;
-                self.named(id, function, planned, args)
+                let planned = self.plan_all(args)?;
+                self.plan_function(id, function, planned, args)
             }
         })
     }
 
-    fn named(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
-        let price = cost::of(self.checked.overloads(id));
+    fn plan_function(&self, id: Id, function: &str, args: Vec<Op>, ids: &[Id]) -> Op {
+        let price = cost::rule_for(self.checked.overloads(id));
         Op::Call { name: function.into(), function: dispatch::find(function), args, price, guard: self.guard(id, ids) }
     }
 
     fn guard(&self, id: Id, args: &[Id]) -> Guard {
-        let certain = args.iter().all(|arg| self.checked.type_of(*arg).is_certain());
+        let certain = args.iter().all(|arg| self.checked.type_of(*arg).is_static());
         if certain { Vec::new() } else { self.checked.overloads(id).to_vec() }
     }
 
-    fn all(&mut self, ids: &[Id]) -> Result<Vec<Op>, String> {
+    fn plan_all(&mut self, ids: &[Id]) -> Result<Vec<Op>, String> {
         ids.iter().map(|id| self.plan(*id)).collect()
     }
 
-    fn regex(&mut self, id: Id, function: &str, args: &[Id], price: Price) -> Planned {
+    fn plan_regex(&mut self, id: Id, function: &str, args: &[Id], price: CostRule) -> PlanResult {
         let guard = self.guard(id, args);
-        let args = self.all(args)?;
+        let args = self.plan_all(args)?;
         let pattern = match &args[1] {
             Op::Constant(Val::Str(pattern)) => Some(compile(pattern, COMPILED_BYTES_MAX)?),
             _ => None,
@@ -278,7 +278,7 @@ impl Planner<'_> {
     }
 
     /// Recognizes the binding that `optMap` or `optFlatMap` expands to.
-    fn binding(ast: &Ast, branch: Id) -> Option<(&Fold, bool, bool)> {
+    fn optional_binding(ast: &Ast, branch: Id) -> Option<(&Fold, bool, bool)> {
         let bound = |id: Id, flat: bool| match ast.node(id) {
             Node::Fold(fold) => match fold.form {
                 Form::Bind { used } => Some((&**fold, used, flat)),
@@ -293,7 +293,7 @@ impl Planner<'_> {
     }
 
     /// Plans `optMap` or `optFlatMap`. `has_value` is the call `target.hasValue()`.
-    fn bind(&mut self, has_value: Id, fold: &Fold, used: bool, flat: bool) -> Planned {
+    fn plan_bind(&mut self, has_value: Id, fold: &Fold, used: bool, flat: bool) -> PlanResult {
         let target = match self.ast.node(has_value) {
             Node::Call { target: Some(target), .. } => *target,
             _ => return Err("the macro has no target".to_owned()),
@@ -305,7 +305,7 @@ impl Planner<'_> {
         Ok(Op::Bind { sides: Box::new((target, body?)), flat, used })
     }
 
-    fn fold(&mut self, fold: &Fold) -> Planned {
+    fn plan_fold(&mut self, fold: &Fold) -> PlanResult {
         let (kind, filter, body) = match fold.form {
             Form::All(body) => (LoopKind::All, None, body),
             Form::Exists(body) => (LoopKind::Exists, None, body),
@@ -322,11 +322,11 @@ impl Planner<'_> {
         let inside = filter.map(|filter| self.plan(filter)).transpose().and_then(|f| Ok((f, self.plan(body)?)));
         self.variables.truncate(outside);
         let (filter, body) = inside?;
-        Ok(Op::Loop(Box::new(Loop { range, two: fold.second.is_some(), filter, body, kind })))
+        Ok(Op::Loop(Box::new(Loop { range, two_variables: fold.second.is_some(), filter, body, kind })))
     }
 }
 
-pub fn constant(literal: &Literal) -> Val<'static> {
+pub fn literal_value(literal: &Literal) -> Val<'static> {
     match literal {
         Literal::Null => Val::Null,
         Literal::Bool(b) => Val::Bool(*b),

@@ -66,8 +66,8 @@ impl Type {
     }
 
     /// Whether the type is fully known at compile time.
-    pub fn is_certain(&self) -> bool {
-        !self.is_dyn_or_error() && self.parts().into_iter().flatten().all(Type::is_certain)
+    pub fn is_static(&self) -> bool {
+        !self.is_dyn_or_error() && self.type_arguments().into_iter().flatten().all(Type::is_static)
     }
 
     /// The name as `type(x)` yields it, without parameters.
@@ -97,7 +97,7 @@ impl Type {
 
     /// The name with its parameters: `map(string, google.protobuf.Timestamp)`.
     pub fn full_name(&self) -> String {
-        match self.parts() {
+        match self.type_arguments() {
             [Some(a), Some(b)] => format!("{}({}, {})", self.name(), a.full_name(), b.full_name()),
             [Some(a), None] => format!("{}({})", self.name(), a.full_name()),
             _ => self.name().to_owned(),
@@ -105,7 +105,7 @@ impl Type {
     }
 
     /// The types inside of this one.
-    fn parts(&self) -> [Option<&Type>; 2] {
+    fn type_arguments(&self) -> [Option<&Type>; 2] {
         match self {
             Type::List(t) | Type::Optional(t) | Type::Type(Some(t)) => [Some(t), None],
             Type::Map(pair) => [Some(&pair.0), Some(&pair.1)],
@@ -114,13 +114,13 @@ impl Type {
     }
 
     /// Whether two types are equal, optionally ignoring type parameters.
-    pub fn is(&self, other: &Type, ignore_params: bool) -> bool {
+    pub fn equals(&self, other: &Type, ignore_params: bool) -> bool {
         let same = match (self, other) {
             (Type::Param(a), Type::Param(b)) => ignore_params || a == b,
             _ => std::mem::discriminant(self) == std::mem::discriminant(other) && self.name() == other.name(),
         };
-        same && self.parts().iter().zip(other.parts()).all(|parts| match parts {
-            (Some(a), Some(b)) => a.is(b, ignore_params),
+        same && self.type_arguments().iter().zip(other.type_arguments()).all(|parts| match parts {
+            (Some(a), Some(b)) => a.equals(b, ignore_params),
             (None, None) => true,
             _ => false,
         })
@@ -137,7 +137,7 @@ impl fmt::Display for Type {
             Type::Timestamp => f.write_str("timestamp"),
             Type::Param(Param::Letter(letter)) => write!(f, "{letter}"),
             Type::Param(Param::Number(n)) => write!(f, "_var{n}"),
-            other => match other.parts() {
+            other => match other.type_arguments() {
                 [Some(a), Some(b)] => write!(f, "{}({a}, {b})", other.name()),
                 [Some(a), None] => write!(f, "{}({a})", other.name()),
                 _ => f.write_str(other.name()),
@@ -153,22 +153,22 @@ const ALL_STEPS_MAX: usize = 2_000_000;
 
 /// The types that have been inferred for type parameters.
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct Substitution {
     types: BTreeMap<Param, Type>,
     /// The undo log of the current unification.
-    replaced: Vec<(Param, Option<Type>)>,
+    undo_log: Vec<(Param, Option<Type>)>,
     /// The steps of the current unification or substitution.
     steps: Cell<usize>,
     total_steps: Cell<usize>,
 }
 
-impl Known {
+impl Substitution {
     fn find(&self, param: Param) -> Option<&Type> {
         self.types.get(&param)
     }
 
     pub fn set(&mut self, param: Param, known: Type) {
-        self.replaced.push((param, self.types.insert(param, known)));
+        self.undo_log.push((param, self.types.insert(param, known)));
     }
 
     /// Whether a type was too large. Results are meaningless from then on.
@@ -176,15 +176,15 @@ impl Known {
         self.steps.get() > STEPS_MAX || self.total_steps.get() > ALL_STEPS_MAX
     }
 
-    fn begin_use(&self) {
+    fn reset_steps(&self) {
         if !self.is_exhausted() {
             self.steps.set(0);
         }
     }
 
     /// Counts the visit of a composite type. Returns false once a limit is exceeded.
-    fn step(&self, t: &Type) -> bool {
-        if matches!(t, Type::Param(_)) || t.parts()[0].is_some() {
+    fn count_step(&self, t: &Type) -> bool {
+        if matches!(t, Type::Param(_)) || t.type_arguments()[0].is_some() {
             self.steps.update(|n| n + 1);
             self.total_steps.update(|n| n + 1);
         }
@@ -192,33 +192,33 @@ impl Known {
     }
 
     /// Replaces type parameters with their inferred types. With `all`, unresolved ones become dyn.
-    pub fn fill(&self, t: &Type, all: bool) -> Type {
-        self.begin_use();
-        self.filled(t, all)
+    pub fn resolve(&self, t: &Type, all: bool) -> Type {
+        self.reset_steps();
+        self.resolve_nested(t, all)
     }
 
-    fn filled(&self, t: &Type, all: bool) -> Type {
+    fn resolve_nested(&self, t: &Type, all: bool) -> Type {
         match t {
-            _ if !self.step(t) => Type::Error,
+            _ if !self.count_step(t) => Type::Error,
             Type::Param(param) => match self.find(*param) {
-                Some(known) => self.filled(known, all),
+                Some(known) => self.resolve_nested(known, all),
                 None if all => Type::Dyn,
                 None => t.clone(),
             },
-            Type::List(e) => Type::list(self.filled(e, all)),
-            Type::Optional(e) => Type::optional(self.filled(e, all)),
-            Type::Map(pair) => Type::map(self.filled(&pair.0, all), self.filled(&pair.1, all)),
-            Type::Type(Some(e)) => Type::Type(Some(Arc::new(self.filled(e, all)))),
+            Type::List(e) => Type::list(self.resolve_nested(e, all)),
+            Type::Optional(e) => Type::optional(self.resolve_nested(e, all)),
+            Type::Map(pair) => Type::map(self.resolve_nested(&pair.0, all), self.resolve_nested(&pair.1, all)),
+            Type::Type(Some(e)) => Type::Type(Some(Arc::new(self.resolve_nested(e, all)))),
             _ => t.clone(),
         }
     }
 
     /// Unifies all pairs. If that fails, no inferred type is kept.
-    pub fn agree(&mut self, pairs: &[(&Type, &Type)]) -> bool {
-        self.begin_use();
-        self.replaced.clear();
+    pub fn unify(&mut self, pairs: &[(&Type, &Type)]) -> bool {
+        self.reset_steps();
+        self.undo_log.clear();
         let agreed = pairs.iter().all(|(a, b)| self.assign(a, b));
-        while !agreed && let Some((param, before)) = self.replaced.pop() {
+        while !agreed && let Some((param, before)) = self.undo_log.pop() {
             match before {
                 Some(before) => self.types.insert(param, before),
                 None => self.types.remove(&param),
@@ -228,7 +228,7 @@ impl Known {
     }
 
     fn assign(&mut self, a: &Type, b: &Type) -> bool {
-        if !self.step(a) {
+        if !self.count_step(a) {
             return false;
         }
         if let Type::Param(param) = b {
@@ -257,7 +257,7 @@ impl Known {
             (Type::Type(_), Type::Type(_)) => true,
             (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => self.assign(a, b),
             (Type::Map(a), Type::Map(b)) => self.assign(&a.0, &b.0) && self.assign(&a.1, &b.1),
-            _ => a.is(b, false),
+            _ => a.equals(b, false),
         }
     }
 
@@ -267,7 +267,7 @@ impl Known {
             return Some(true);
         }
         if let Some(known) = self.find(param).cloned() {
-            if t.is(&known, false) {
+            if t.equals(&known, false) {
                 return Some(true);
             }
             if !self.assign(t, &known) {
@@ -288,9 +288,9 @@ impl Known {
 
     fn mentions(&self, t: &Type, param: Param) -> bool {
         match t {
-            _ if !self.step(t) => true,
+            _ if !self.count_step(t) => true,
             Type::Param(p) => *p == param || self.find(*p).is_some_and(|known| self.mentions(known, param)),
-            _ => t.parts().into_iter().flatten().any(|part| self.mentions(part, param)),
+            _ => t.type_arguments().into_iter().flatten().any(|part| self.mentions(part, param)),
         }
     }
 }
@@ -307,7 +307,7 @@ fn covers(a: &Type, b: &Type) -> bool {
         (Type::List(a), Type::List(b)) | (Type::Optional(a), Type::Optional(b)) => covers(a, b),
         (Type::Map(a), Type::Map(b)) => covers(&a.0, &b.0) && covers(&a.1, &b.1),
         (Type::Type(_), Type::Type(_)) => true,
-        _ => a.is(b, false),
+        _ => a.equals(b, false),
     }
 }
 
@@ -338,19 +338,19 @@ mod tests {
 
     #[test]
     fn parameters_take_the_most_general_type() {
-        let mut known = Known::default();
-        assert!(known.agree(&[(&Type::Int, &A), (&Type::Dyn, &A)]));
-        assert_eq!(known.fill(&Type::list(A), false).to_string(), "list(dyn)");
-        let mut known = Known::default();
-        assert!(!known.agree(&[(&Type::Int, &A), (&Type::Str, &A)]));
-        assert_eq!(known.fill(&A, true).to_string(), "dyn");
-        assert!(!known.agree(&[(&Type::list(A), &A)]));
+        let mut known = Substitution::default();
+        assert!(known.unify(&[(&Type::Int, &A), (&Type::Dyn, &A)]));
+        assert_eq!(known.resolve(&Type::list(A), false).to_string(), "list(dyn)");
+        let mut known = Substitution::default();
+        assert!(!known.unify(&[(&Type::Int, &A), (&Type::Str, &A)]));
+        assert_eq!(known.resolve(&A, true).to_string(), "dyn");
+        assert!(!known.unify(&[(&Type::list(A), &A)]));
     }
 
     #[test]
     fn null_is_assignable_to_objects_but_not_to_scalars() {
-        let mut known = Known::default();
-        assert!(known.agree(&[(&Type::Null, &Type::Duration)]));
-        assert!(!known.agree(&[(&Type::Null, &Type::Int)]) && !known.agree(&[(&Type::list(A), &Type::Null)]));
+        let mut known = Substitution::default();
+        assert!(known.unify(&[(&Type::Null, &Type::Duration)]));
+        assert!(!known.unify(&[(&Type::Null, &Type::Int)]) && !known.unify(&[(&Type::list(A), &Type::Null)]));
     }
 }

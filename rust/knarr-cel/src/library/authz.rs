@@ -2,62 +2,62 @@
 //!
 //! Source: apiserver `pkg/cel/library/authz.go`.
 
-use crate::library::authz_values::{Access, Authority};
-use crate::runtime::val::{Library, Result, Val, fault, no_overload};
+use crate::library::authz_values::{Access, AuthzValue};
+use crate::runtime::val::{LibraryValue, Result, Val, eval_error, no_overload};
 use knarr_value::formats;
 
-fn of<'v>(value: &'v Val<'_>) -> Result<&'v Authority> {
+fn as_authz_value<'v>(value: &'v Val<'_>) -> Result<&'v AuthzValue> {
     let Val::Library(library) = value else { return no_overload() };
     match &**library {
-        Library::Authority(Authority::Missing(name)) => fault(format!("no such attribute(s): {name}")),
-        Library::Authority(authority) => Ok(authority),
+        LibraryValue::Authority(AuthzValue::Missing(name)) => eval_error(format!("no such attribute(s): {name}")),
+        LibraryValue::Authority(authority) => Ok(authority),
         _ => no_overload(),
     }
 }
 
 /// Returns the attributes and the verb of a `check()` call.
-pub fn question<'v>(target: &'v Val<'_>, verb: &'v Val<'_>) -> Result<(&'v Access, &'v str)> {
-    match (of(target)?, verb) {
-        (Authority::Path(access) | Authority::Resource(access), Val::Str(verb)) => Ok((access, verb)),
+pub fn check_arguments<'v>(target: &'v Val<'_>, verb: &'v Val<'_>) -> Result<(&'v Access, &'v str)> {
+    match (as_authz_value(target)?, verb) {
+        (AuthzValue::Path(access) | AuthzValue::Resource(access), Val::Str(verb)) => Ok((access, verb)),
         _ => no_overload(),
     }
 }
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some((target, args)) = args.split_first() else { return no_overload() };
-    let made = match (function, of(target)?, args) {
-        ("allowed", Authority::Decision(decision), []) => return Ok(Val::Bool(decision.allowed)),
-        ("reason", Authority::Decision(decision), []) => return Ok(Val::text(decision.reason.as_str())),
+    let made = match (function, as_authz_value(target)?, args) {
+        ("allowed", AuthzValue::Decision(decision), []) => return Ok(Val::Bool(decision.allowed)),
+        ("reason", AuthzValue::Decision(decision), []) => return Ok(Val::text(decision.reason.as_str())),
         // knarr's authorizer always has an answer.
-        ("errored", Authority::Decision(_), []) => return Ok(Val::Bool(false)),
-        ("error", Authority::Decision(_), []) => return Ok(Val::text("")),
-        ("serviceAccount", Authority::Authorizer(_), [Val::Str(namespace), Val::Str(name)]) => {
+        ("errored", AuthzValue::Decision(_), []) => return Ok(Val::Bool(false)),
+        ("error", AuthzValue::Decision(_), []) => return Ok(Val::text("")),
+        ("serviceAccount", AuthzValue::Authorizer(_), [Val::Str(namespace), Val::Str(name)]) => {
             if !formats::dns1123_subdomain(name).is_empty() {
-                return fault("Invalid service account name");
+                return eval_error("Invalid service account name");
             }
             if !formats::dns1123_label(namespace).is_empty() {
-                return fault("Invalid service account namespace");
+                return eval_error("Invalid service account namespace");
             }
             let account = Some((namespace.to_string(), name.to_string()));
-            Authority::Authorizer(Access { account, ..Access::default() })
+            AuthzValue::Authorizer(Access { account, ..Access::default() })
         }
-        (_, authority, [Val::Str(text)]) => with(function, authority, text)?,
+        (_, authority, [Val::Str(text)]) => add_attribute(function, authority, text)?,
         _ => return no_overload(),
     };
-    Ok(Val::library(Library::Authority(made)))
+    Ok(Val::library(LibraryValue::Authority(made)))
 }
 
 /// Adds one attribute to the authorization check.
-fn with(function: &str, authority: &Authority, text: &str) -> Result<Authority> {
+fn add_attribute(function: &str, authority: &AuthzValue, text: &str) -> Result<AuthzValue> {
     let given = text.to_owned();
     let empty = text.trim().is_empty();
     Ok(match (function, authority) {
-        ("path", Authority::Authorizer(_)) if empty => return fault("path must not be empty"),
-        ("path", Authority::Authorizer(access)) => Authority::Path(Access { path: given, ..access.clone() }),
-        ("group", Authority::Authorizer(access)) => Authority::Group(Access { group: given, ..access.clone() }),
-        ("resource", Authority::Group(_)) if empty => return fault("resource must not be empty"),
-        ("resource", Authority::Group(access)) => Authority::Resource(Access { resource: given, ..access.clone() }),
-        (_, Authority::Resource(access)) => {
+        ("path", AuthzValue::Authorizer(_)) if empty => return eval_error("path must not be empty"),
+        ("path", AuthzValue::Authorizer(access)) => AuthzValue::Path(Access { path: given, ..access.clone() }),
+        ("group", AuthzValue::Authorizer(access)) => AuthzValue::Group(Access { group: given, ..access.clone() }),
+        ("resource", AuthzValue::Group(_)) if empty => return eval_error("resource must not be empty"),
+        ("resource", AuthzValue::Group(access)) => AuthzValue::Resource(Access { resource: given, ..access.clone() }),
+        (_, AuthzValue::Resource(access)) => {
             let mut access = access.clone();
             *match function {
                 "subresource" => &mut access.subresource,
@@ -67,7 +67,7 @@ fn with(function: &str, authority: &Authority, text: &str) -> Result<Authority> 
                 "labelSelector" => &mut access.label_selector,
                 _ => return no_overload(),
             } = given;
-            Authority::Resource(access)
+            AuthzValue::Resource(access)
         }
         _ => return no_overload(),
     })

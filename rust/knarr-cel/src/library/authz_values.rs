@@ -24,7 +24,7 @@ pub struct Decision {
 
 /// The values of this library.
 #[derive(Clone, Debug)]
-pub enum Authority {
+pub enum AuthzValue {
     /// `authorizer`, perhaps for a service account.
     Authorizer(Access),
     Path(Access),
@@ -35,14 +35,14 @@ pub enum Authority {
     Missing(&'static str),
 }
 
-impl Authority {
+impl AuthzValue {
     pub fn type_name(&self) -> &'static str {
         match self {
-            Authority::Authorizer(_) | Authority::Missing(_) => "kubernetes.authorization.Authorizer",
-            Authority::Path(_) => "kubernetes.authorization.PathCheck",
-            Authority::Group(_) => "kubernetes.authorization.GroupCheck",
-            Authority::Resource(_) => "kubernetes.authorization.ResourceCheck",
-            Authority::Decision(_) => "kubernetes.authorization.Decision",
+            AuthzValue::Authorizer(_) | AuthzValue::Missing(_) => "kubernetes.authorization.Authorizer",
+            AuthzValue::Path(_) => "kubernetes.authorization.PathCheck",
+            AuthzValue::Group(_) => "kubernetes.authorization.GroupCheck",
+            AuthzValue::Resource(_) => "kubernetes.authorization.ResourceCheck",
+            AuthzValue::Decision(_) => "kubernetes.authorization.Decision",
         }
     }
 }

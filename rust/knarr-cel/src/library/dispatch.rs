@@ -2,7 +2,7 @@
 
 use crate::library::semver::Semver;
 use crate::library::{authz, formats, lists, named_formats, net, numbers, printf, strings, url};
-use crate::runtime::val::{Fault, Library, List, Map, OwnMap, Result, Text, Val, fault, no_overload};
+use crate::runtime::val::{EvalError, LibraryValue, List, Map, OwnedMap, Result, Text, Val, eval_error, no_overload};
 use knarr_value::Quantity;
 
 /// Calls a function with its name and all arguments, the target first.
@@ -11,7 +11,7 @@ pub type Function = for<'a> fn(&str, &[Val<'a>]) -> Result<Val<'a>>;
 /// Returns the implementation of a function other than an operator.
 pub fn find(name: &str) -> Function {
     match name {
-        "size" => size,
+        "size" => call_size,
         "bool" | "bytes" | "double" | "duration" | "dyn" | "int" | "string" | "timestamp" | "type" | "uint" => {
             |name, args| args.first().map_or_else(no_overload, |value| numbers::convert(name, value))
         }
@@ -23,9 +23,9 @@ pub fn find(name: &str) -> Function {
             [Val::List(_), ..] => lists::call(name, args),
             _ => strings::call(name, args),
         },
-        "optional.of" | "optional.ofNonZeroValue" | "optional.none" => optional,
+        "optional.of" | "optional.ofNonZeroValue" | "optional.none" => call_optional,
         "getFullYear" | "getMonth" | "getDayOfYear" | "getDayOfMonth" | "getDate" | "getDayOfWeek" | "getHours"
-        | "getMinutes" | "getSeconds" | "getMilliseconds" => time,
+        | "getMinutes" | "getSeconds" | "getMilliseconds" => call_time,
         "ip"
         | "isIP"
         | "ip.isCanonical"
@@ -41,10 +41,12 @@ pub fn find(name: &str) -> Function {
         | "containsCIDR"
         | "prefixLength"
         | "masked" => net::call,
-        "url" | "isURL" | "getScheme" | "getHost" | "getHostname" | "getPort" | "getEscapedPath" | "getQuery" => of_url,
+        "url" | "isURL" | "getScheme" | "getHost" | "getHostname" | "getPort" | "getEscapedPath" | "getQuery" => {
+            call_url
+        }
         "quantity" | "isQuantity" | "semver" | "isSemver" => parse,
         "sign" | "isGreaterThan" | "isLessThan" | "compareTo" | "asApproximateFloat" | "asInteger" | "isInteger"
-        | "add" | "sub" | "major" | "minor" | "patch" => amount,
+        | "add" | "sub" | "major" | "minor" | "patch" => call_quantity_or_semver,
         "format" => |_, args| match args {
             [Val::Str(text), Val::List(list)] => printf::format(text, &list.iter().collect::<Result<Vec<_>>>()?),
             _ => no_overload(),
@@ -52,26 +54,26 @@ pub fn find(name: &str) -> Function {
         "validate" => validate,
         "path" | "group" | "serviceAccount" | "resource" | "subresource" | "namespace" | "name" | "fieldSelector"
         | "labelSelector" | "errored" | "error" | "allowed" | "reason" => authz::call,
-        name if name.starts_with("format.") => format,
+        name if name.starts_with("format.") => call_format,
         _ => strings::call,
     }
 }
 
-fn size<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_size<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     args.first().and_then(Val::size).map_or_else(no_overload, |size| Ok(Val::Int(size as i64)))
 }
 
-fn optional<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_optional<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     Ok(match args {
         [value] if name == "optional.of" || !lists::is_zero(value) => Val::some(value.clone()),
         _ => Val::Optional(None),
     })
 }
 
-fn time<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_time<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match args {
-        [Val::Time(time)] => formats::part(name, time, None).map(Val::Int),
-        [Val::Time(time), Val::Str(zone)] => formats::part(name, time, Some(zone)).map(Val::Int),
+        [Val::Time(time)] => formats::time_component(name, time, None).map(Val::Int),
+        [Val::Time(time), Val::Str(zone)] => formats::time_component(name, time, Some(zone)).map(Val::Int),
         // For a duration, the result is its total length in that unit.
         [Val::Duration(nanos)] => {
             let unit = match name {
@@ -87,15 +89,15 @@ fn time<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     }
 }
 
-fn of_url<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_url<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match (name, args) {
         ("url", [Val::Str(s)]) => match url::parse(s) {
-            Ok(url) => Ok(Val::library(Library::Url(url))),
-            Err(why) => fault(format!("URL parse error during conversion from string: {why}")),
+            Ok(url) => Ok(Val::library(LibraryValue::Url(url))),
+            Err(why) => eval_error(format!("URL parse error during conversion from string: {why}")),
         },
         ("isURL", [Val::Str(s)]) => Ok(Val::Bool(url::parse(s).is_ok())),
         (_, [Val::Library(library)]) => {
-            let Library::Url(url) = &**library else { return no_overload() };
+            let LibraryValue::Url(url) = &**library else { return no_overload() };
             Ok(Val::text(match name {
                 "getScheme" => url.scheme.as_str(),
                 "getHost" => &url.host,
@@ -103,8 +105,8 @@ fn of_url<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 "getPort" => url.port(),
                 "getEscapedPath" => return Ok(Val::text(url.escaped_path())),
                 _ => {
-                    let mut map = OwnMap::default();
-                    for (key, values) in url.pairs() {
+                    let mut map = OwnedMap::default();
+                    for (key, values) in url.query_pairs() {
                         map.set(Val::text(key), Val::list(values.into_iter().map(Val::text).collect()));
                     }
                     return Ok(map.into());
@@ -122,15 +124,15 @@ fn parse<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         _ => return no_overload(),
     };
     let value = if name.ends_with("uantity") {
-        Quantity::parse(text).map(|q| Library::Quantity(q, is_whole(text))).map_err(|why| why.to_string())
+        Quantity::parse(text).map(|q| LibraryValue::Quantity(q, is_whole(text))).map_err(|why| why.to_string())
     } else {
         let read = if loosely { Semver::parse_loosely } else { Semver::parse };
-        read(text).map(Library::Semver)
+        read(text).map(LibraryValue::Semver)
     };
     if name.starts_with("is") {
         return Ok(Val::Bool(value.is_ok()));
     }
-    value.map(Val::library).map_err(|why| Fault::Error(why.into()))
+    value.map(Val::library).map_err(|why| EvalError::Error(why.into()))
 }
 
 /// Whether Kubernetes keeps a quantity as a whole number. That depends on how it is written, not on the amount.
@@ -153,15 +155,15 @@ fn is_whole(text: &str) -> bool {
 }
 
 /// Functions of quantities and versions.
-fn amount<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some(Val::Library(library)) = args.first() else { return no_overload() };
     let other = match args.get(1) {
         Some(Val::Library(other)) => Some(&**other),
         _ => None,
     };
     let order = match (&**library, other) {
-        (Library::Quantity(a, _), Some(Library::Quantity(b, _))) => Some(a.cmp(b)),
-        (Library::Semver(a), Some(Library::Semver(b))) => Some(a.cmp(b)),
+        (LibraryValue::Quantity(a, _), Some(LibraryValue::Quantity(b, _))) => Some(a.cmp(b)),
+        (LibraryValue::Semver(a), Some(LibraryValue::Semver(b))) => Some(a.cmp(b)),
         _ => None,
     };
     match (name, order) {
@@ -171,14 +173,14 @@ fn amount<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         _ => {}
     }
     match &**library {
-        Library::Semver(version) => {
+        LibraryValue::Semver(version) => {
             let at = ["major", "minor", "patch"].iter().position(|n| *n == name);
             at.map_or_else(no_overload, |at| Ok(Val::Int(version.numbers[at] as i64)))
         }
-        Library::Quantity(a, is_whole) => {
+        LibraryValue::Quantity(a, is_whole) => {
             let whole = i64::try_from(a.as_nanos() / 1_000_000_000).ok().filter(|_| *is_whole);
             let second = match (other, args.get(1)) {
-                (Some(Library::Quantity(b, whole)), _) => Some((*b, *whole)),
+                (Some(LibraryValue::Quantity(b, whole)), _) => Some((*b, *whole)),
                 (_, Some(Val::Int(b))) => Some((Quantity::new(*b), true)),
                 _ => None,
             };
@@ -189,10 +191,10 @@ fn amount<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
                 ("isInteger", _) => Val::Bool(whole.is_some()),
                 ("asInteger", _) => match whole {
                     Some(whole) => Val::Int(whole),
-                    None => return fault("cannot convert value to integer"),
+                    None => return eval_error("cannot convert value to integer"),
                 },
-                ("add", Some((b, _))) => Val::library(Library::Quantity(a.add(&b), both)),
-                ("sub", Some((b, _))) => Val::library(Library::Quantity(a.sub(&b), both)),
+                ("add", Some((b, _))) => Val::library(LibraryValue::Quantity(a.add(&b), both)),
+                ("sub", Some((b, _))) => Val::library(LibraryValue::Quantity(a.sub(&b), both)),
                 _ => return no_overload(),
             })
         }
@@ -200,9 +202,9 @@ fn amount<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     }
 }
 
-fn format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
+fn call_format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let find = |name: &str| named_formats::FORMATS.iter().find(|(n, _)| *n == name);
-    let value = |name: &'static str| Val::library(Library::Format(name));
+    let value = |name: &'static str| Val::library(LibraryValue::Format(name));
     match args {
         [Val::Str(wanted)] => Ok(Val::Optional(find(wanted).map(|(name, _)| value(name).into()))),
         _ => find(&name["format.".len()..]).map_or_else(no_overload, |(name, _)| Ok(value(name))),
@@ -211,7 +213,7 @@ fn format<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 
 fn validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let [Val::Library(library), Val::Str(text)] = args else { return no_overload() };
-    let Library::Format(name) = &**library else { return no_overload() };
+    let LibraryValue::Format(name) = &**library else { return no_overload() };
     let wrong = named_formats::validate(name, text);
     if wrong.is_empty() {
         return Ok(Val::Optional(None));
@@ -220,8 +222,8 @@ fn validate<'a>(_: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 }
 
 /// Converts a constant list to a set, for `x in [1, 2]`.
-pub fn constant_set(list: &List<'static>) -> Option<OwnMap<'static>> {
-    let mut set = OwnMap::default();
+pub fn constant_set(list: &List<'static>) -> Option<OwnedMap<'static>> {
+    let mut set = OwnedMap::default();
     for item in list.iter() {
         let item = item.ok()?;
         if !matches!(item, Val::Bool(_) | Val::Int(_) | Val::Uint(_) | Val::Double(_) | Val::Str(_)) {
@@ -236,14 +238,14 @@ pub fn constant_set(list: &List<'static>) -> Option<OwnMap<'static>> {
 pub fn select<'a>(of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
     match of {
         Val::Map(map) => Map::find(map, field),
-        Val::List(_) => fault("unsupported index type 'string' in list"),
+        Val::List(_) => eval_error("unsupported index type 'string' in list"),
         _ => Ok(None),
     }
 }
 
 /// Returns the error `no such key` for a missing field.
-pub fn missing<T>(field: &str) -> Result<T> {
-    fault(format!("no such key: {field}"))
+pub fn no_such_key<T>(field: &str) -> Result<T> {
+    eval_error(format!("no such key: {field}"))
 }
 
 pub fn type_value(name: &str) -> Val<'static> {

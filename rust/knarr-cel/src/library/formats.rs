@@ -1,6 +1,6 @@
 //! Parses and prints times, dates, durations and base64.
 
-use crate::runtime::error::{Fault, Result, fault};
+use crate::runtime::error::{EvalError, Result, eval_error};
 use knarr_value::time::Timestamp;
 
 /// A time and the offset with which it is written, in seconds.
@@ -11,7 +11,7 @@ pub struct Time {
 }
 
 /// A time in RFC 3339.
-pub fn time(text: &str) -> Option<Time> {
+pub fn parse_time(text: &str) -> Option<Time> {
     let utc = Timestamp::parse(text).ok()?;
     let offset = match text.len().checked_sub(6).map(|at| text.split_at(at).1.as_bytes()) {
         Some([sign @ (b'+' | b'-'), h, hh, b':', m, mm]) => {
@@ -24,7 +24,7 @@ pub fn time(text: &str) -> Option<Time> {
 }
 
 /// The time in RFC 3339, with its own offset and no more digits than needed.
-pub fn rfc3339(time: &Time) -> String {
+pub fn format_rfc3339(time: &Time) -> String {
     let local = Timestamp { seconds: time.utc.seconds + i64::from(time.offset), nanos: 0 }.rfc3339();
     let mut text = local.trim_end_matches('Z').to_owned();
     if time.utc.nanos > 0 {
@@ -39,7 +39,7 @@ pub fn rfc3339(time: &Time) -> String {
 }
 
 /// Parses a duration in Go's format or in OpenAPI's, such as `3 days` or `1 week 2 hours`.
-pub fn long_duration(text: &str) -> Option<i64> {
+pub fn parse_duration(text: &str) -> Option<i64> {
     const UNITS: [(&str, &str, i64); 8] = [
         ("ns", "nano", 1),
         ("us", "micro", 1_000),
@@ -75,16 +75,16 @@ pub fn long_duration(text: &str) -> Option<i64> {
     total
 }
 
-pub fn base64(text: &str) -> Option<Vec<u8>> {
+pub fn decode_base64(text: &str) -> Option<Vec<u8>> {
     use ::base64::Engine;
     ::base64::engine::general_purpose::STANDARD.decode(text.replace(['\r', '\n'], "")).ok()
 }
 
 /// Returns one component of a time in a time zone, as in `getHours('Europe/Berlin')`.
-pub fn part(function: &str, time: &Time, zone: Option<&str>) -> Result<i64> {
+pub fn time_component(function: &str, time: &Time, zone: Option<&str>) -> Result<i64> {
     let offset = match zone {
         None => 0,
-        Some(zone) => offset(zone, time.utc.seconds)?,
+        Some(zone) => zone_offset(zone, time.utc.seconds)?,
     };
     let local = time.utc.seconds + offset;
     // Read the calendar date from the formatted time, such as 2024-02-29T12:34:56Z.
@@ -110,12 +110,12 @@ pub fn part(function: &str, time: &Time, zone: Option<&str>) -> Result<i64> {
 }
 
 /// Returns the offset from UTC in seconds, for `-08:00` or for a named zone at the given time.
-fn offset(zone: &str, at: i64) -> Result<i64> {
+fn zone_offset(zone: &str, at: i64) -> Result<i64> {
     if let Some((hours, minutes)) = zone.split_once(':') {
         let number = |text: &str| {
             text.parse::<i64>().ok().filter(|n| n.abs() < 10_000).ok_or_else(|| {
                 let text = knarr_value::quote(text);
-                Fault::Error(format!("strconv.Atoi: parsing {text}: invalid syntax").into())
+                EvalError::Error(format!("strconv.Atoi: parsing {text}: invalid syntax").into())
             })
         };
         let (hours, minutes) = (number(hours)?, number(minutes)?);
@@ -125,7 +125,7 @@ fn offset(zone: &str, at: i64) -> Result<i64> {
     let found = jiff::tz::db().get(name).ok().zip(jiff::Timestamp::from_second(at).ok());
     match found {
         Some((zone, at)) => Ok(zone.to_offset(at).seconds().into()),
-        None => fault(format!("unknown time zone {zone}")),
+        None => eval_error(format!("unknown time zone {zone}")),
     }
 }
 
@@ -138,25 +138,25 @@ mod tests {
         for (text, seconds) in
             [("3 days", 259_200), ("1 week 2 hours", 612_000), ("90s", 90), ("5 min", 300), ("2hr", 7_200)]
         {
-            assert_eq!(long_duration(text), Some(seconds * 1_000_000_000), "{text}");
+            assert_eq!(parse_duration(text), Some(seconds * 1_000_000_000), "{text}");
         }
-        assert_eq!(long_duration("soon"), None);
+        assert_eq!(parse_duration("soon"), None);
     }
 
     #[test]
     fn times_keep_their_offset() {
         for text in ["2024-02-29T12:34:56.05+02:00", "2024-02-29T12:34:56-07:30", "2024-02-29T12:34:56Z"] {
-            assert_eq!(time(text).map(|t| rfc3339(&t)).as_deref(), Some(text));
+            assert_eq!(parse_time(text).map(|t| format_rfc3339(&t)).as_deref(), Some(text));
         }
     }
 
     #[test]
     fn parts_depend_on_the_zone() {
-        let time = time("2023-01-01T05:30:00Z").unwrap();
-        assert_eq!(part("getFullYear", &time, Some("-08:00")), Ok(2022));
-        assert_eq!(part("getMonth", &time, Some("America/Los_Angeles")), Ok(11));
-        assert_eq!(part("getDayOfYear", &time, None), Ok(0));
-        assert_eq!(part("getDayOfWeek", &time, None), Ok(0));
-        assert!(part("getHours", &time, Some("Mars/Base")).is_err());
+        let time = parse_time("2023-01-01T05:30:00Z").unwrap();
+        assert_eq!(time_component("getFullYear", &time, Some("-08:00")), Ok(2022));
+        assert_eq!(time_component("getMonth", &time, Some("America/Los_Angeles")), Ok(11));
+        assert_eq!(time_component("getDayOfYear", &time, None), Ok(0));
+        assert_eq!(time_component("getDayOfWeek", &time, None), Ok(0));
+        assert!(time_component("getHours", &time, Some("Mars/Base")).is_err());
     }
 }

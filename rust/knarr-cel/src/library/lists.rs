@@ -2,17 +2,17 @@
 
 use crate::library::numbers;
 use crate::runtime::equal;
-use crate::runtime::val::{List, OwnMap, Result, Val, fault, no_overload};
+use crate::runtime::val::{List, OwnedMap, Result, Val, eval_error, no_overload};
 use std::cmp::Ordering;
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match args {
-        [Val::List(list)] => of_list(function, list),
+        [Val::List(list)] => call_list_method(function, list),
         [Val::List(list), item] => match (function, item) {
             ("indexOf", _) => position(list, item, 0..list.len()),
             ("lastIndexOf", _) => position(list, item, (0..list.len()).rev()),
-            ("sets.contains", Val::List(other)) => within(other, list).map(Val::Bool),
-            ("sets.equivalent", Val::List(other)) => Ok(Val::Bool(within(other, list)? && within(list, other)?)),
+            ("sets.contains", Val::List(other)) => is_subset(other, list).map(Val::Bool),
+            ("sets.equivalent", Val::List(other)) => Ok(Val::Bool(is_subset(other, list)? && is_subset(list, other)?)),
             ("sets.intersects", Val::List(other)) => {
                 for item in list.iter() {
                     if equal::contains(other, &item?) == Ok(true) {
@@ -26,14 +26,14 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         [Val::Optional(value)] => match (function, value) {
             ("hasValue", _) => Ok(Val::Bool(value.is_some())),
             ("value", Some(value)) => Ok(Val::clone(value)),
-            ("value", None) => fault("optional.none() dereference"),
+            ("value", None) => eval_error("optional.none() dereference"),
             _ => no_overload(),
         },
         _ => no_overload(),
     }
 }
 
-fn within(items: &List<'_>, list: &List<'_>) -> Result<bool> {
+fn is_subset(items: &List<'_>, list: &List<'_>) -> Result<bool> {
     for item in items.iter() {
         if !equal::contains(list, &item?)? {
             return Ok(false);
@@ -53,7 +53,7 @@ fn position<'a>(list: &List<'_>, item: &Val<'_>, indexes: impl Iterator<Item = u
     Ok(Val::Int(-1))
 }
 
-fn of_list<'a>(function: &str, list: &List<'a>) -> Result<Val<'a>> {
+fn call_list_method<'a>(function: &str, list: &List<'a>) -> Result<Val<'a>> {
     let end = |at: Option<usize>| match at.and_then(|at| list.get(at)) {
         Some(item) => Ok(Val::some(item?)),
         None => Ok(Val::Optional(None)),
@@ -66,7 +66,7 @@ fn of_list<'a>(function: &str, list: &List<'a>) -> Result<Val<'a>> {
             for item in list.iter() {
                 match item? {
                     Val::Optional(value) => values.extend(value.map(|v| Val::clone(&v))),
-                    other => return fault(format!("value {other} is not optional")),
+                    other => return eval_error(format!("value {other} is not optional")),
                 }
             }
             Ok(Val::list(values))
@@ -97,7 +97,7 @@ fn of_list<'a>(function: &str, list: &List<'a>) -> Result<Val<'a>> {
                     best = Some(item);
                 }
             }
-            best.map_or_else(|| fault(format!("{function} called on empty list")), Ok)
+            best.map_or_else(|| eval_error(format!("{function} called on empty list")), Ok)
         }
         _ => no_overload(),
     }
@@ -127,20 +127,20 @@ pub fn is_zero(value: &Val<'_>) -> bool {
 }
 
 /// Adds an entry, or all entries of a map, to the map that a macro makes.
-pub fn insert<'a>(map: &mut OwnMap<'a>, key: Val<'a>, value: Val<'a>) -> Result<()> {
+pub fn insert<'a>(map: &mut OwnedMap<'a>, key: Val<'a>, value: Val<'a>) -> Result<()> {
     let shown = key.to_string();
     if map.find(&key).is_some() {
-        return fault(format!("insert failed: key {shown} already exists"));
+        return eval_error(format!("insert failed: key {shown} already exists"));
     }
     map.set(key, value);
     Ok(())
 }
 
 /// Returns the error of `a[b]` for a missing element.
-pub fn missing<T>(of: &Val<'_>, at: &Val<'_>) -> Result<T> {
+pub fn no_such_element<T>(of: &Val<'_>, at: &Val<'_>) -> Result<T> {
     match of {
-        Val::List(_) => fault(format!("index out of bounds: {at}")),
-        _ => fault(format!("no such key: {at}")),
+        Val::List(_) => eval_error(format!("index out of bounds: {at}")),
+        _ => eval_error(format!("no such key: {at}")),
     }
 }
 
@@ -154,9 +154,9 @@ pub fn find<'a>(of: &Val<'a>, at: &Val<'a>) -> Result<Option<Val<'a>>> {
                 Val::Uint(u) => i64::try_from(*u).ok(),
                 Val::Double(d) if d.fract() == 0.0 && d.abs() < 9e15 => Some(*d as i64),
                 Val::Double(_) => None,
-                other => return fault(format!("unsupported index type '{}' in list", other.type_name())),
+                other => return eval_error(format!("unsupported index type '{}' in list", other.type_name())),
             };
-            let Some(index) = index else { return fault(format!("unsupported index value {at} in list")) };
+            let Some(index) = index else { return eval_error(format!("unsupported index value {at} in list")) };
             usize::try_from(index).ok().and_then(|i| list.get(i)).transpose()
         }
         _ => Ok(None),

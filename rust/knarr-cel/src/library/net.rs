@@ -1,39 +1,39 @@
 //! IP addresses and networks, with the errors of Go's `net/netip`.
 
-use crate::runtime::val::{Fault, Library, Result, Val, fault, no_overload};
+use crate::runtime::val::{EvalError, LibraryValue, Result, Val, eval_error, no_overload};
 use knarr_value::quote;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The error holds a message and the unparsed rest of the text.
-type Parsed<'s, T> = std::result::Result<T, (&'static str, &'s str)>;
+type ParseResult<'s, T> = std::result::Result<T, (&'static str, &'s str)>;
 
 /// Parses an address without a zone. IPv4-mapped IPv6 addresses are rejected as ambiguous.
-pub fn ip(text: &str) -> Result<IpAddr> {
+pub fn parse_ip(text: &str) -> Result<IpAddr> {
     let (plain, zone) = text.split_once('%').map_or((text, None), |(plain, zone)| (plain, Some(zone)));
-    let ip = address(text).map_err(|why| {
+    let ip = parse_address(text).map_err(|why| {
         let message = format!("IP Address {} parse error during conversion from string: {why}", quote(text));
-        Fault::Error(message.into())
+        EvalError::Error(message.into())
     })?;
     match ip {
         _ if zone.is_some() && plain.contains(':') => {
-            fault(format!("IP address {} with zone value is not allowed", quote(text)))
+            eval_error(format!("IP address {} with zone value is not allowed", quote(text)))
         }
         IpAddr::V6(six) if six.to_ipv4_mapped().is_some() => {
-            fault(format!("IPv4-mapped IPv6 address {} is not allowed", quote(text)))
+            eval_error(format!("IPv4-mapped IPv6 address {} is not allowed", quote(text)))
         }
         _ => Ok(ip),
     }
 }
 
 /// Parses an address and its prefix length.
-pub fn cidr(text: &str) -> Result<(IpAddr, u8)> {
-    const WHERE: &str = "network address parse error during conversion from string";
+pub fn parse_cidr(text: &str) -> Result<(IpAddr, u8)> {
+    const ERROR_PREFIX: &str = "network address parse error during conversion from string";
     let wrong = |why: String| {
-        let message = format!("{WHERE}: {WHERE}: netip.ParsePrefix({}): {why}", quote(text));
-        Fault::Error(message.into())
+        let message = format!("{ERROR_PREFIX}: {ERROR_PREFIX}: netip.ParsePrefix({}): {why}", quote(text));
+        EvalError::Error(message.into())
     };
     let (before, bits) = text.rsplit_once('/').ok_or_else(|| wrong("no '/'".to_owned()))?;
-    let ip = address(before).map_err(&wrong)?;
+    let ip = parse_address(before).map_err(&wrong)?;
     if before.contains('%') {
         return Err(wrong("IPv6 zones cannot be present in a prefix".to_owned()));
     }
@@ -47,15 +47,15 @@ pub fn cidr(text: &str) -> Result<(IpAddr, u8)> {
     if let IpAddr::V6(six) = ip
         && six.to_ipv4_mapped().is_some()
     {
-        return fault(format!("{WHERE}: IPv4-mapped IPv6 address {} is not allowed", quote(text)));
+        return eval_error(format!("{ERROR_PREFIX}: IPv4-mapped IPv6 address {} is not allowed", quote(text)));
     }
     Ok((ip, length))
 }
 
-fn address(text: &str) -> std::result::Result<IpAddr, String> {
+fn parse_address(text: &str) -> std::result::Result<IpAddr, String> {
     let parsed = match text.chars().find(|c| matches!(c, '.' | ':' | '%')) {
-        Some('.') => four(text).map(|ip| IpAddr::V4(ip.into())),
-        Some(':') => six(text),
+        Some('.') => parse_ipv4(text).map(|ip| IpAddr::V4(ip.into())),
+        Some(':') => parse_ipv6(text),
         Some(_) => Err(("missing IPv6 address", "")),
         None => Err(("unable to parse IP", "")),
     };
@@ -65,7 +65,7 @@ fn address(text: &str) -> std::result::Result<IpAddr, String> {
     })
 }
 
-fn four(text: &str) -> Parsed<'_, [u8; 4]> {
+fn parse_ipv4(text: &str) -> ParseResult<'_, [u8; 4]> {
     let mut fields = [0u8; 4];
     let mut count = 0;
     let (mut value, mut digits) = (0u32, 0);
@@ -103,7 +103,7 @@ fn four(text: &str) -> Parsed<'_, [u8; 4]> {
     Ok(fields)
 }
 
-fn six(text: &str) -> Parsed<'_, IpAddr> {
+fn parse_ipv6(text: &str) -> ParseResult<'_, IpAddr> {
     let (mut rest, zone) = text.split_once('%').map_or((text, None), |(rest, zone)| (rest, Some(zone)));
     if zone == Some("") {
         return Err(("zone must be a non-empty string", ""));
@@ -128,7 +128,7 @@ fn six(text: &str) -> Parsed<'_, IpAddr> {
             if fields.len() > 6 {
                 return Err(("too many hex fields to fit an embedded IPv4 at the end of the address", rest));
             }
-            let [a, b, c, d] = four(rest)?;
+            let [a, b, c, d] = parse_ipv4(rest)?;
             fields.extend([u16::from_be_bytes([a, b]), u16::from_be_bytes([c, d])]);
             rest = "";
             break;
@@ -169,7 +169,7 @@ fn six(text: &str) -> Parsed<'_, IpAddr> {
     Ok(IpAddr::V6(Ipv6Addr::from(fields)))
 }
 
-pub fn show(ip: &IpAddr) -> String {
+pub fn format_ip(ip: &IpAddr) -> String {
     ip.to_string()
 }
 
@@ -189,43 +189,43 @@ pub fn masked(ip: &IpAddr, bits: u8) -> IpAddr {
 
 /// The functions of addresses and networks.
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    let ip_value = |ip| Val::library(Library::Ip(ip));
+    let ip_value = |ip| Val::library(LibraryValue::Ip(ip));
     match (function, args) {
-        ("ip", [Val::Str(s)]) => return ip(s).map(ip_value),
-        ("isIP", [Val::Str(s)]) => return Ok(Val::Bool(ip(s).is_ok())),
-        ("ip.isCanonical", [Val::Str(s)]) => return Ok(Val::Bool(show(&ip(s)?) == **s)),
-        ("cidr", [Val::Str(s)]) => return cidr(s).map(|(ip, bits)| Val::library(Library::Cidr(ip, bits))),
-        ("isCIDR", [Val::Str(s)]) => return Ok(Val::Bool(cidr(s).is_ok())),
+        ("ip", [Val::Str(s)]) => return parse_ip(s).map(ip_value),
+        ("isIP", [Val::Str(s)]) => return Ok(Val::Bool(parse_ip(s).is_ok())),
+        ("ip.isCanonical", [Val::Str(s)]) => return Ok(Val::Bool(format_ip(&parse_ip(s)?) == **s)),
+        ("cidr", [Val::Str(s)]) => return parse_cidr(s).map(|(ip, bits)| Val::library(LibraryValue::Cidr(ip, bits))),
+        ("isCIDR", [Val::Str(s)]) => return Ok(Val::Bool(parse_cidr(s).is_ok())),
         _ => {}
     }
     let Some(Val::Library(library)) = args.first() else { return no_overload() };
     match &**library {
-        Library::Ip(ip) => of_ip(function, ip),
-        Library::Cidr(network, bits) => match (function, args.get(1)) {
+        LibraryValue::Ip(ip) => call_ip_method(function, ip),
+        LibraryValue::Cidr(network, bits) => match (function, args.get(1)) {
             ("ip", _) => Ok(ip_value(*network)),
             ("prefixLength", _) => Ok(Val::Int((*bits).into())),
-            ("masked", _) => Ok(Val::library(Library::Cidr(masked(network, *bits), *bits))),
+            ("masked", _) => Ok(Val::library(LibraryValue::Cidr(masked(network, *bits), *bits))),
             ("containsIP", Some(other)) => {
                 let other = match other {
-                    Val::Str(s) => ip(s)?,
+                    Val::Str(s) => parse_ip(s)?,
                     Val::Library(other) => match &**other {
-                        Library::Ip(other) => *other,
+                        LibraryValue::Ip(other) => *other,
                         _ => return no_overload(),
                     },
                     _ => return no_overload(),
                 };
-                Ok(Val::Bool(masked(&other, (*bits).min(width(&other))) == masked(network, *bits)))
+                Ok(Val::Bool(masked(&other, (*bits).min(address_bits(&other))) == masked(network, *bits)))
             }
             ("containsCIDR", Some(other)) => {
                 let (other, length) = match other {
-                    Val::Str(s) => cidr(s)?,
+                    Val::Str(s) => parse_cidr(s)?,
                     Val::Library(other) => match &**other {
-                        Library::Cidr(other, length) => (*other, *length),
+                        LibraryValue::Cidr(other, length) => (*other, *length),
                         _ => return no_overload(),
                     },
                     _ => return no_overload(),
                 };
-                let inside = length >= *bits && width(&other) == width(network);
+                let inside = length >= *bits && address_bits(&other) == address_bits(network);
                 Ok(Val::Bool(inside && masked(&other, *bits) == masked(network, *bits)))
             }
             _ => no_overload(),
@@ -234,11 +234,11 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     }
 }
 
-fn width(ip: &IpAddr) -> u8 {
+fn address_bits(ip: &IpAddr) -> u8 {
     if ip.is_ipv4() { 32 } else { 128 }
 }
 
-fn of_ip<'a>(function: &str, ip: &IpAddr) -> Result<Val<'a>> {
+fn call_ip_method<'a>(function: &str, ip: &IpAddr) -> Result<Val<'a>> {
     let (local, local_multicast) = match ip {
         IpAddr::V4(four) => (four.is_link_local(), four.octets()[..3] == [224, 0, 0]),
         IpAddr::V6(six) => (six.is_unicast_link_local(), six.segments()[0] & 0xff0f == 0xff02),
@@ -264,7 +264,7 @@ mod tests {
     #[test]
     fn addresses_are_read_strictly() {
         for text in ["10.0.0.1", "::", "::1", "2001:db8::8a2e:370:7334", "1:2:3:4:5:6:7:8", "64:ff9b::1.2.3.4"] {
-            assert_eq!(ip(text).ok(), text.parse().ok(), "{text}");
+            assert_eq!(parse_ip(text).ok(), text.parse().ok(), "{text}");
         }
         for (text, why) in [
             ("10.0.0", r#"ParseAddr("10.0.0"): IPv4 address too short"#),
@@ -273,14 +273,14 @@ mod tests {
             ("1::2::3", r#"ParseAddr("1::2::3"): multiple :: in address (at ":3")"#),
         ] {
             let expected = format!("IP Address {} parse error during conversion from string: {why}", quote(text));
-            assert_eq!(ip(text), fault(expected), "{text}");
+            assert_eq!(parse_ip(text), eval_error(expected), "{text}");
         }
-        assert!(ip("::ffff:1.2.3.4").is_err() && ip("fe80::1%eth0").is_err());
+        assert!(parse_ip("::ffff:1.2.3.4").is_err() && parse_ip("fe80::1%eth0").is_err());
     }
 
     #[test]
     fn networks_contain_what_shares_their_prefix() {
-        let cidr = |text| cidr(text).map(|(ip, bits)| Val::library(Library::Cidr(ip, bits))).unwrap();
+        let cidr = |text| parse_cidr(text).map(|(ip, bits)| Val::library(LibraryValue::Cidr(ip, bits))).unwrap();
         let contains = |a, b: &str| {
             let function = if b.contains('/') { "containsCIDR" } else { "containsIP" };
             matches!(call(function, &[cidr(a), Val::text(b)]), Ok(Val::Bool(true)))

@@ -1,8 +1,8 @@
 //! String formatting: `'%s has %d'.format([a, b])`.
 
 use crate::library::numbers;
-use crate::runtime::memory::{TEXT_BYTES_MAX, check_text};
-use crate::runtime::val::{Result, Val, fault, go_float};
+use crate::runtime::memory::{TEXT_BYTES_MAX, check_string_size};
+use crate::runtime::val::{Result, Val, eval_error, go_float};
 
 /// A formatting clause such as `%s` or `%.2f`.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -16,12 +16,16 @@ pub enum Clause {
     Octal,
 }
 
-const PRECISION: usize = 6;
+const DEFAULT_PRECISION: usize = 6;
 
-type Said<T> = std::result::Result<T, String>;
+type FormatResult<T> = std::result::Result<T, String>;
 
 /// Replaces each clause of the format with the text that `argument` returns for its position.
-pub fn fill(format: &str, count: usize, mut argument: impl FnMut(usize, Clause) -> Said<String>) -> Said<String> {
+pub fn expand_clauses(
+    format: &str,
+    count: usize,
+    mut argument: impl FnMut(usize, Clause) -> FormatResult<String>,
+) -> FormatResult<String> {
     let mut out = String::with_capacity(format.len());
     let mut rest = format;
     let mut index = 0;
@@ -39,7 +43,7 @@ pub fn fill(format: &str, count: usize, mut argument: impl FnMut(usize, Clause) 
         if rest.is_empty() {
             return Err("unexpected end of string".to_owned());
         }
-        let (clause, after) = clause(rest).map_err(|why| format!("could not parse formatting clause: {why}"))?;
+        let (clause, after) = parse_clause(rest).map_err(|why| format!("could not parse formatting clause: {why}"))?;
         out.push_str(&argument(index, clause).map_err(|why| format!("error during formatting: {why}"))?);
         rest = after;
         index += 1;
@@ -48,9 +52,9 @@ pub fn fill(format: &str, count: usize, mut argument: impl FnMut(usize, Clause) 
     Ok(out)
 }
 
-fn clause(text: &str) -> Said<(Clause, &str)> {
+fn parse_clause(text: &str) -> FormatResult<(Clause, &str)> {
     let (precision, rest) = match text.strip_prefix('.') {
-        None => (PRECISION, text),
+        None => (DEFAULT_PRECISION, text),
         Some(after) => {
             let wrong = |why: &str| format!("error while parsing precision: {why}");
             let end = after.find(|c: char| !c.is_ascii_digit());
@@ -80,7 +84,7 @@ fn clause(text: &str) -> Said<(Clause, &str)> {
 }
 
 /// The error message for a type that a clause cannot format.
-pub fn unfit(clause: Clause, type_name: &str) -> String {
+pub fn type_error(clause: Clause, type_name: &str) -> String {
     let rule = match clause {
         Clause::Text => {
             "string clause can only be used on strings, bools, bytes, ints, doubles, maps, lists, types, durations, and \
@@ -97,37 +101,37 @@ pub fn unfit(clause: Clause, type_name: &str) -> String {
 }
 
 pub fn format<'a>(format: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
-    let mut written = Written(0);
-    let filled = fill(format, args.len(), |i, clause| match (clause, &args[i]) {
-        (Clause::Text, value @ (Val::List(_) | Val::Map(_))) => inner(value, &mut written),
-        (clause, value) => written.count(one(clause, value)?),
+    let mut written = OutputSize(0);
+    let filled = expand_clauses(format, args.len(), |i, clause| match (clause, &args[i]) {
+        (Clause::Text, value @ (Val::List(_) | Val::Map(_))) => format_nested(value, &mut written),
+        (clause, value) => written.count(format_argument(clause, value)?),
     });
-    check_text(written.0)?;
-    filled.map_or_else(fault, |text| Ok(Val::text(text)))
+    check_string_size(written.0)?;
+    filled.map_or_else(eval_error, |text| Ok(Val::text(text)))
 }
 
 /// The bytes of the arguments that have been formatted.
-struct Written(usize);
+struct OutputSize(usize);
 
-impl Written {
-    fn count(&mut self, text: String) -> Said<String> {
+impl OutputSize {
+    fn count(&mut self, text: String) -> FormatResult<String> {
         self.0 += text.len();
         if self.0 > TEXT_BYTES_MAX { Err(String::new()) } else { Ok(text) }
     }
 }
 
-fn one(clause: Clause, value: &Val<'_>) -> Said<String> {
+fn format_argument(clause: Clause, value: &Val<'_>) -> FormatResult<String> {
     let radix = |negative: bool, digits: String| if negative { format!("-{digits}") } else { digits };
     Ok(match (clause, value) {
-        (Clause::Text, value) => shown(value)?,
+        (Clause::Text, value) => format_scalar(value)?,
         (Clause::Decimal, Val::Int(_) | Val::Uint(_)) => value.to_string(),
-        (Clause::Fixed(precision), Val::Double(_) | Val::Str(_)) => match number(clause, value)? {
-            d if d.is_finite() => grouped(&format!("{d:.precision$}")),
-            d => special(d),
+        (Clause::Fixed(precision), Val::Double(_) | Val::Str(_)) => match to_float(clause, value)? {
+            d if d.is_finite() => group_thousands(&format!("{d:.precision$}")),
+            d => format_non_finite(d),
         },
-        (Clause::Scientific(precision), Val::Double(_) | Val::Str(_)) => match number(clause, value)? {
-            d if d.is_finite() => scientific(&format!("{d:.precision$e}")),
-            d => special(d),
+        (Clause::Scientific(precision), Val::Double(_) | Val::Str(_)) => match to_float(clause, value)? {
+            d if d.is_finite() => to_scientific(&format!("{d:.precision$e}")),
+            d => format_non_finite(d),
         },
         (Clause::Binary, Val::Bool(b)) => u8::from(*b).to_string(),
         (Clause::Binary, Val::Int(i)) => radix(*i < 0, format!("{:b}", i.unsigned_abs())),
@@ -141,26 +145,26 @@ fn one(clause: Clause, value: &Val<'_>) -> Said<String> {
                 Val::Uint(u) => format!("{u:x}"),
                 Val::Str(s) => hex(s.as_bytes()),
                 Val::Bytes(b) => hex(b),
-                _ => return Err(unfit(clause, value.type_name())),
+                _ => return Err(type_error(clause, value.type_name())),
             };
             if upper { digits.to_uppercase() } else { digits }
         }
-        _ => return Err(unfit(clause, value.type_name())),
+        _ => return Err(type_error(clause, value.type_name())),
     })
 }
 
 /// NaN and the infinities may be given as strings, because JSON lacks them.
-fn number(clause: Clause, value: &Val<'_>) -> Said<f64> {
+fn to_float(clause: Clause, value: &Val<'_>) -> FormatResult<f64> {
     match value {
         Val::Double(d) => Ok(*d),
         Val::Str(s) if &**s == "NaN" => Ok(f64::NAN),
         Val::Str(s) if &**s == "Infinity" => Ok(f64::INFINITY),
         Val::Str(s) if &**s == "-Infinity" => Ok(f64::NEG_INFINITY),
-        _ => Err(unfit(clause, value.type_name())),
+        _ => Err(type_error(clause, value.type_name())),
     }
 }
 
-fn special(value: f64) -> String {
+fn format_non_finite(value: f64) -> String {
     if value.is_nan() {
         "NaN"
     } else if value > 0.0 {
@@ -172,7 +176,7 @@ fn special(value: f64) -> String {
 }
 
 /// Inserts thousands separators: 1,234.50.
-fn grouped(text: &str) -> String {
+fn group_thousands(text: &str) -> String {
     let (whole, fraction) = text.split_at(text.find('.').unwrap_or(text.len()));
     let (sign, digits) = whole.strip_prefix('-').map_or(("", whole), |digits| ("-", digits));
     let mut out = sign.to_owned();
@@ -186,7 +190,7 @@ fn grouped(text: &str) -> String {
 }
 
 /// Converts to scientific notation: 1.5×10⁰³.
-fn scientific(text: &str) -> String {
+fn to_scientific(text: &str) -> String {
     let (digits, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (sign, exponent) = exponent.strip_prefix('-').map_or(("", exponent), |e| ("\u{207b}", e));
     let raised = |c: char| match c {
@@ -200,27 +204,27 @@ fn scientific(text: &str) -> String {
 }
 
 /// `%s` of anything but a list or map.
-fn shown(value: &Val<'_>) -> Said<String> {
-    match numbers::string(value) {
+fn format_scalar(value: &Val<'_>) -> FormatResult<String> {
+    match numbers::to_string(value) {
         Ok(Some(text)) if !matches!(value, Val::Library(_)) => Ok(text.to_string()),
         Err(fault) => Err(format!("could not convert argument \"{fault}\" to string")),
-        _ => Err(unfit(Clause::Text, value.type_name())),
+        _ => Err(type_error(Clause::Text, value.type_name())),
     }
 }
 
 /// Formats a list, a map or one of their elements for `%s`. Strings are quoted.
-fn inner(value: &Val<'_>, written: &mut Written) -> Said<String> {
+fn format_nested(value: &Val<'_>, written: &mut OutputSize) -> FormatResult<String> {
     let quoted = |s: &str| knarr_value::quote(s);
     let text = match value {
         Val::Str(s) => quoted(s),
         Val::Bytes(b) => format!("b{}", quoted(&String::from_utf8_lossy(b))),
-        Val::Duration(_) => format!("duration({})", quoted(&shown(value)?)),
-        Val::Time(_) => format!("timestamp({})", quoted(&shown(value)?)),
-        Val::Double(d) if d.is_finite() => format!("{d:.PRECISION$}"),
+        Val::Duration(_) => format!("duration({})", quoted(&format_scalar(value)?)),
+        Val::Time(_) => format!("timestamp({})", quoted(&format_scalar(value)?)),
+        Val::Double(d) if d.is_finite() => format!("{d:.DEFAULT_PRECISION$}"),
         Val::Double(d) => quoted(&go_float(*d)),
         Val::List(list) => {
-            let items: Said<Vec<String>> =
-                list.iter().map(|item| inner(&item.map_err(|fault| fault.to_string())?, written)).collect();
+            let items: FormatResult<Vec<String>> =
+                list.iter().map(|item| format_nested(&item.map_err(|fault| fault.to_string())?, written)).collect();
             written.count("[]".to_owned())?;
             return Ok(format!("[{}]", items?.join(", ")));
         }
@@ -230,7 +234,10 @@ fn inner(value: &Val<'_>, written: &mut Written) -> Said<String> {
                 if !matches!(key, Val::Str(_) | Val::Bool(_) | Val::Int(_) | Val::Uint(_)) {
                     return Err(format!("no formatting function for map key of type {}", key.type_name()));
                 }
-                entries.push((inner(&key, written)?, inner(&value.map_err(|fault| fault.to_string())?, written)?));
+                entries.push((
+                    format_nested(&key, written)?,
+                    format_nested(&value.map_err(|fault| fault.to_string())?, written)?,
+                ));
             }
             entries.sort();
             let entries: Vec<String> = entries.into_iter().map(|(k, v)| format!("{k}:{v}")).collect();
@@ -240,7 +247,7 @@ fn inner(value: &Val<'_>, written: &mut Written) -> Said<String> {
         Val::Optional(_) | Val::Library(_) | Val::Json(_) | Val::Variables => {
             return Err(format!("no formatting function for {}", value.type_name()));
         }
-        _ => shown(value)?,
+        _ => format_scalar(value)?,
     };
     written.count(text)
 }

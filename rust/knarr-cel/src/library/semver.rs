@@ -7,19 +7,19 @@ use std::cmp::Ordering;
 pub struct Semver {
     /// major, minor, patch
     pub numbers: [u64; 3],
-    before: Vec<Part>,
+    before: Vec<PreRelease>,
 }
 
 /// A pre-release identifier. Numeric ones sort before alphanumeric ones.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Part {
+enum PreRelease {
     Number(u64),
     Word(String),
 }
 
 type Result<T> = std::result::Result<T, String>;
 
-fn number(text: &str, what: &str) -> Result<u64> {
+fn parse_number(text: &str, what: &str) -> Result<u64> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(format!("Invalid character(s) found in {what} number {}", quote(text)));
     }
@@ -30,7 +30,7 @@ fn number(text: &str, what: &str) -> Result<u64> {
     text.parse().map_err(|_| format!("strconv.ParseUint: parsing {}: value out of range", quote(text)))
 }
 
-fn word(text: &str) -> bool {
+fn is_identifier(text: &str) -> bool {
     text.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
 }
 
@@ -43,16 +43,16 @@ impl Semver {
         let [major, minor, rest] = parts[..] else {
             return Err("No Major.Minor.Patch elements found".to_owned());
         };
-        let (major, minor) = (number(major, "major")?, number(minor, "minor")?);
+        let (major, minor) = (parse_number(major, "major")?, parse_number(minor, "minor")?);
         let (rest, build) = rest.split_once('+').map_or((rest, None), |(rest, build)| (rest, Some(build)));
         let (patch, before) = rest.split_once('-').map_or((rest, None), |(patch, before)| (patch, Some(before)));
-        let numbers = [major, minor, number(patch, "patch")?];
-        let before = before.into_iter().flat_map(|b| b.split('.')).map(part).collect::<Result<_>>()?;
+        let numbers = [major, minor, parse_number(patch, "patch")?];
+        let before = before.into_iter().flat_map(|b| b.split('.')).map(parse_pre_release).collect::<Result<_>>()?;
         for part in build.into_iter().flat_map(|b| b.split('.')) {
             if part.is_empty() {
                 return Err("Build meta data is empty".to_owned());
             }
-            if !word(part) {
+            if !is_identifier(part) {
                 return Err(format!("Invalid character(s) found in build meta data {}", quote(part)));
             }
         }
@@ -62,7 +62,7 @@ impl Semver {
     /// Like `parse`, but also accepts `v1.2` and `01.2.3`.
     pub fn parse_loosely(text: &str) -> Result<Self> {
         let text = text.strip_prefix('v').unwrap_or(text);
-        let mut parts: Vec<String> = text.splitn(3, '.').map(without_zeros).collect();
+        let mut parts: Vec<String> = text.splitn(3, '.').map(trim_leading_zeros).collect();
         if parts.len() < 3 && parts.last().is_some_and(|last| last.contains(['+', '-'])) {
             return Err("short version cannot contain PreRelease/Build meta data".to_owned());
         }
@@ -71,7 +71,7 @@ impl Semver {
     }
 }
 
-fn without_zeros(part: &str) -> String {
+fn trim_leading_zeros(part: &str) -> String {
     let rest = part.trim_start_matches('0');
     match rest.as_bytes().first() {
         _ if part.len() < 2 => part.to_owned(),
@@ -80,16 +80,16 @@ fn without_zeros(part: &str) -> String {
     }
 }
 
-fn part(text: &str) -> Result<Part> {
+fn parse_pre_release(text: &str) -> Result<PreRelease> {
     match text {
         "" => Err("Prerelease is empty".to_owned()),
         _ if text.bytes().all(|b| b.is_ascii_digit()) => {
             if text.len() > 1 && text.starts_with('0') {
                 return Err(format!("Numeric PreRelease version must not contain leading zeroes {}", quote(text)));
             }
-            number(text, "patch").map(Part::Number)
+            parse_number(text, "patch").map(PreRelease::Number)
         }
-        _ if word(text) => Ok(Part::Word(text.to_owned())),
+        _ if is_identifier(text) => Ok(PreRelease::Word(text.to_owned())),
         _ => Err(format!("Invalid character(s) found in prerelease {}", quote(text))),
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 /// How the cost of a call is computed, excluding its arguments. `runtime/cost.rs` applies it to values, and
 /// `compiler/estimate.rs` to types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Price {
+pub enum CostRule {
     /// 1, whatever the arguments are.
     Unit,
     And,
@@ -65,231 +65,232 @@ pub struct Overload {
     pub args: Vec<Type>,
     pub result: Type,
     /// The type parameters of the signature.
-    pub letters: Vec<char>,
-    pub price: Price,
+    pub type_params: Vec<char>,
+    pub price: CostRule,
 }
 
 /// The overloads of a function, in the order in which they are tried; None if there is no such function.
 pub fn find(name: &str) -> Option<&'static [Overload]> {
-    static ALL: LazyLock<HashMap<&'static str, Vec<Overload>, foldhash::fast::FixedState>> = LazyLock::new(|| {
-        let mut all = HashMap::with_hasher(foldhash::fast::FixedState::with_seed(0));
-        for (names, signature, price) in TABLE.iter().chain(MEMBERS) {
-            for name in names.split(' ') {
-                all.entry(name).or_insert_with(Vec::new).push(overload(signature, *price));
+    static OVERLOADS: LazyLock<HashMap<&'static str, Vec<Overload>, foldhash::fast::FixedState>> =
+        LazyLock::new(|| {
+            let mut all = HashMap::with_hasher(foldhash::fast::FixedState::with_seed(0));
+            for (names, signature, price) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {
+                for name in names.split(' ') {
+                    all.entry(name).or_insert_with(Vec::new).push(parse_overload(signature, *price));
+                }
             }
-        }
-        for (types, signature, names, price) in LISTS {
-            for name in names.split(' ') {
-                let overloads = types.split(' ').map(|t| overload(&signature.replace('T', t), price));
-                all.entry(name).or_insert_with(Vec::new).extend(overloads);
+            for (types, signature, names, price) in LIST_FUNCTIONS {
+                for name in names.split(' ') {
+                    let overloads = types.split(' ').map(|t| parse_overload(&signature.replace('T', t), price));
+                    all.entry(name).or_insert_with(Vec::new).extend(overloads);
+                }
             }
-        }
-        all
-    });
-    ALL.get(name).map(Vec::as_slice)
+            all
+        });
+    OVERLOADS.get(name).map(Vec::as_slice)
 }
 
-type Row = (&'static str, &'static str, Price);
+type Row = (&'static str, &'static str, CostRule);
 
 /// Operators and global functions. A capital letter stands for any type.
 #[rustfmt::skip]
-const TABLE: &[Row] = &[
-    ("_?_:_", "(bool, A, A) A", Price::If),
-    ("_&&_", "(bool, bool) bool", Price::And),
-    ("_||_", "(bool, bool) bool", Price::Or),
-    ("!_ @not_strictly_false", "(bool) bool", Price::Unit),
-    ("_==_ _!=_", "(A, A) bool", Price::Equals),
-    ("_+_", "(bytes, bytes) bytes", Price::Concat),
-    ("_+_", "(double, double) double", Price::Unit),
-    ("_+_", "(duration, duration) duration", Price::Unit),
-    ("_+_", "(duration, timestamp) timestamp", Price::Unit),
-    ("_+_", "(timestamp, duration) timestamp", Price::Unit),
-    ("_+_", "(int, int) int", Price::Unit),
-    ("_+_", "(list(A), list(A)) list(A)", Price::Add),
-    ("_+_", "(string, string) string", Price::Concat),
-    ("_+_", "(uint, uint) uint", Price::Unit),
-    ("_/_ _*_", "(double, double) double", Price::Unit),
-    ("_/_ _*_ _%_", "(int, int) int", Price::Unit),
-    ("_/_ _*_ _%_", "(uint, uint) uint", Price::Unit),
-    ("-_", "(double) double", Price::Unit),
-    ("-_", "(int) int", Price::Unit),
-    ("_-_", "(double, double) double", Price::Unit),
-    ("_-_", "(duration, duration) duration", Price::Unit),
-    ("_-_", "(int, int) int", Price::Unit),
-    ("_-_", "(timestamp, duration) timestamp", Price::Unit),
-    ("_-_", "(timestamp, timestamp) duration", Price::Unit),
-    ("_-_", "(uint, uint) uint", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(bool, bool) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(int, int) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(int, double) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(int, uint) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(uint, uint) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(uint, double) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(uint, int) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(double, double) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(double, int) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(double, uint) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(string, string) bool", Price::Order),
-    ("_<_ _<=_ _>_ _>=_", "(bytes, bytes) bool", Price::Order),
-    ("_<_ _<=_ _>_ _>=_", "(timestamp, timestamp) bool", Price::Unit),
-    ("_<_ _<=_ _>_ _>=_", "(duration, duration) bool", Price::Unit),
-    ("_[_]", "(list(A), int) A", Price::IndexList),
-    ("_[_]", "(map(A, B), A) B", Price::IndexMap),
-    ("_[_]", "(optional(list(V)), int) optional(V)", Price::Unit),
-    ("_[_]", "(optional(map(K, V)), K) optional(V)", Price::Unit),
-    ("_[?_]", "(list(V), int) optional(V)", Price::Unit),
-    ("_[?_]", "(optional(list(V)), int) optional(V)", Price::Unit),
-    ("_[?_]", "(map(K, V), K) optional(V)", Price::Unit),
-    ("_[?_]", "(optional(map(K, V)), K) optional(V)", Price::Unit),
-    ("@in", "(A, list(A)) bool", Price::InList),
-    ("@in", "(A, map(A, B)) bool", Price::Unit),
-    ("size", "(bytes) int", Price::Unit),
-    ("size", "bytes.() int", Price::Unit),
-    ("size", "(list(A)) int", Price::Unit),
-    ("size", "list(A).() int", Price::Unit),
-    ("size", "(map(A, B)) int", Price::Unit),
-    ("size", "map(A, B).() int", Price::Unit),
-    ("size", "(string) int", Price::Unit),
-    ("size", "string.() int", Price::Unit),
-    ("type", "(A) type(A)", Price::Unit),
-    ("bool", "(bool) bool", Price::Unit),
-    ("bool", "(string) bool", Price::Unit),
-    ("bytes", "(bytes) bytes", Price::Unit),
-    ("bytes", "(string) bytes", Price::BytesOfString),
-    ("double", "(double) double", Price::Unit),
-    ("double", "(int) double", Price::Unit),
-    ("double", "(string) double", Price::Unit),
-    ("double", "(uint) double", Price::Unit),
-    ("duration", "(duration) duration", Price::Unit),
-    ("duration", "(int) duration", Price::Unit),
-    ("duration", "(string) duration", Price::Unit),
-    ("dyn", "(A) dyn", Price::Unit),
-    ("int", "(int) int", Price::Unit),
-    ("int", "(double) int", Price::Unit),
-    ("int", "(duration) int", Price::Unit),
-    ("int", "(string) int", Price::Unit),
-    ("int", "(timestamp) int", Price::Unit),
-    ("int", "(uint) int", Price::Unit),
-    ("string", "(string) string", Price::Unit),
-    ("string", "(bool) string", Price::Unit),
-    ("string", "(bytes) string", Price::StringOfBytes),
-    ("string", "(double) string", Price::Unit),
-    ("string", "(duration) string", Price::Unit),
-    ("string", "(int) string", Price::Unit),
-    ("string", "(timestamp) string", Price::Unit),
-    ("string", "(uint) string", Price::Unit),
-    ("string", "(net.IP) string", Price::Unit),
-    ("string", "(net.CIDR) string", Price::Unit),
-    ("timestamp", "(timestamp) timestamp", Price::Unit),
-    ("timestamp", "(int) timestamp", Price::Unit),
-    ("timestamp", "(string) timestamp", Price::Unit),
-    ("uint", "(uint) uint", Price::Unit),
-    ("uint", "(double) uint", Price::Unit),
-    ("uint", "(int) uint", Price::Unit),
-    ("uint", "(string) uint", Price::Unit),
-    ("matches", "(string, string) bool", Price::Unit),
-    ("optional.of optional.ofNonZeroValue", "(V) optional(V)", Price::Unit),
-    ("optional.none", "() optional(V)", Price::Unit),
-    ("optional.unwrap", "(list(optional(V))) list(V)", Price::Unit),
-    ("sets.contains sets.intersects", "(list(T), list(T)) bool", Price::Sets(1)),
-    ("sets.equivalent", "(list(T), list(T)) bool", Price::Sets(2)),
-    ("strings.quote", "(string) string", Price::Quote),
-    ("cel.@mapInsert", "(map(K, V), K, V) map(K, V)", Price::Unit),
-    ("cel.@mapInsert", "(map(K, V), map(K, V)) map(K, V)", Price::Unit),
-    ("url", "(string) kubernetes.URL", Price::ParseUrl),
-    ("isURL", "(string) bool", Price::Unit),
-    ("ip", "(string) net.IP", Price::Parse),
-    ("isIP isCIDR", "(string) bool", Price::Parse),
-    ("ip.isCanonical", "(string) bool", Price::Canonical),
-    ("cidr", "(string) net.CIDR", Price::Parse),
-    ("quantity", "(string) kubernetes.Quantity", Price::Parse),
-    ("isQuantity", "(string) bool", Price::Parse),
-    ("sign", "(kubernetes.Quantity) int", Price::Unit),
-    ("semver", "(string) kubernetes.Semver", Price::Parse),
-    ("semver", "(string, bool) kubernetes.Semver", Price::Parse),
-    ("isSemver", "(string) bool", Price::Parse),
-    ("isSemver", "(string, bool) bool", Price::Parse),
-    ("format.named", "(string) optional(kubernetes.NamedFormat)", Price::Unit),
-    ("format.dns1123Label format.dns1123Subdomain format.dns1035Label", "() kubernetes.NamedFormat", Price::Unit),
-    ("format.dns1123LabelPrefix format.dns1123SubdomainPrefix format.dns1035LabelPrefix", "() kubernetes.NamedFormat", Price::Unit),
-    ("format.qualifiedName format.labelValue format.uri format.uuid", "() kubernetes.NamedFormat", Price::Unit),
-    ("format.byte format.date format.datetime", "() kubernetes.NamedFormat", Price::Unit),
+const GLOBAL_FUNCTIONS: &[Row] = &[
+    ("_?_:_", "(bool, A, A) A", CostRule::If),
+    ("_&&_", "(bool, bool) bool", CostRule::And),
+    ("_||_", "(bool, bool) bool", CostRule::Or),
+    ("!_ @not_strictly_false", "(bool) bool", CostRule::Unit),
+    ("_==_ _!=_", "(A, A) bool", CostRule::Equals),
+    ("_+_", "(bytes, bytes) bytes", CostRule::Concat),
+    ("_+_", "(double, double) double", CostRule::Unit),
+    ("_+_", "(duration, duration) duration", CostRule::Unit),
+    ("_+_", "(duration, timestamp) timestamp", CostRule::Unit),
+    ("_+_", "(timestamp, duration) timestamp", CostRule::Unit),
+    ("_+_", "(int, int) int", CostRule::Unit),
+    ("_+_", "(list(A), list(A)) list(A)", CostRule::Add),
+    ("_+_", "(string, string) string", CostRule::Concat),
+    ("_+_", "(uint, uint) uint", CostRule::Unit),
+    ("_/_ _*_", "(double, double) double", CostRule::Unit),
+    ("_/_ _*_ _%_", "(int, int) int", CostRule::Unit),
+    ("_/_ _*_ _%_", "(uint, uint) uint", CostRule::Unit),
+    ("-_", "(double) double", CostRule::Unit),
+    ("-_", "(int) int", CostRule::Unit),
+    ("_-_", "(double, double) double", CostRule::Unit),
+    ("_-_", "(duration, duration) duration", CostRule::Unit),
+    ("_-_", "(int, int) int", CostRule::Unit),
+    ("_-_", "(timestamp, duration) timestamp", CostRule::Unit),
+    ("_-_", "(timestamp, timestamp) duration", CostRule::Unit),
+    ("_-_", "(uint, uint) uint", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(bool, bool) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(int, int) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(int, double) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(int, uint) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(uint, uint) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(uint, double) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(uint, int) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(double, double) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(double, int) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(double, uint) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(string, string) bool", CostRule::Order),
+    ("_<_ _<=_ _>_ _>=_", "(bytes, bytes) bool", CostRule::Order),
+    ("_<_ _<=_ _>_ _>=_", "(timestamp, timestamp) bool", CostRule::Unit),
+    ("_<_ _<=_ _>_ _>=_", "(duration, duration) bool", CostRule::Unit),
+    ("_[_]", "(list(A), int) A", CostRule::IndexList),
+    ("_[_]", "(map(A, B), A) B", CostRule::IndexMap),
+    ("_[_]", "(optional(list(V)), int) optional(V)", CostRule::Unit),
+    ("_[_]", "(optional(map(K, V)), K) optional(V)", CostRule::Unit),
+    ("_[?_]", "(list(V), int) optional(V)", CostRule::Unit),
+    ("_[?_]", "(optional(list(V)), int) optional(V)", CostRule::Unit),
+    ("_[?_]", "(map(K, V), K) optional(V)", CostRule::Unit),
+    ("_[?_]", "(optional(map(K, V)), K) optional(V)", CostRule::Unit),
+    ("@in", "(A, list(A)) bool", CostRule::InList),
+    ("@in", "(A, map(A, B)) bool", CostRule::Unit),
+    ("size", "(bytes) int", CostRule::Unit),
+    ("size", "bytes.() int", CostRule::Unit),
+    ("size", "(list(A)) int", CostRule::Unit),
+    ("size", "list(A).() int", CostRule::Unit),
+    ("size", "(map(A, B)) int", CostRule::Unit),
+    ("size", "map(A, B).() int", CostRule::Unit),
+    ("size", "(string) int", CostRule::Unit),
+    ("size", "string.() int", CostRule::Unit),
+    ("type", "(A) type(A)", CostRule::Unit),
+    ("bool", "(bool) bool", CostRule::Unit),
+    ("bool", "(string) bool", CostRule::Unit),
+    ("bytes", "(bytes) bytes", CostRule::Unit),
+    ("bytes", "(string) bytes", CostRule::BytesOfString),
+    ("double", "(double) double", CostRule::Unit),
+    ("double", "(int) double", CostRule::Unit),
+    ("double", "(string) double", CostRule::Unit),
+    ("double", "(uint) double", CostRule::Unit),
+    ("duration", "(duration) duration", CostRule::Unit),
+    ("duration", "(int) duration", CostRule::Unit),
+    ("duration", "(string) duration", CostRule::Unit),
+    ("dyn", "(A) dyn", CostRule::Unit),
+    ("int", "(int) int", CostRule::Unit),
+    ("int", "(double) int", CostRule::Unit),
+    ("int", "(duration) int", CostRule::Unit),
+    ("int", "(string) int", CostRule::Unit),
+    ("int", "(timestamp) int", CostRule::Unit),
+    ("int", "(uint) int", CostRule::Unit),
+    ("string", "(string) string", CostRule::Unit),
+    ("string", "(bool) string", CostRule::Unit),
+    ("string", "(bytes) string", CostRule::StringOfBytes),
+    ("string", "(double) string", CostRule::Unit),
+    ("string", "(duration) string", CostRule::Unit),
+    ("string", "(int) string", CostRule::Unit),
+    ("string", "(timestamp) string", CostRule::Unit),
+    ("string", "(uint) string", CostRule::Unit),
+    ("string", "(net.IP) string", CostRule::Unit),
+    ("string", "(net.CIDR) string", CostRule::Unit),
+    ("timestamp", "(timestamp) timestamp", CostRule::Unit),
+    ("timestamp", "(int) timestamp", CostRule::Unit),
+    ("timestamp", "(string) timestamp", CostRule::Unit),
+    ("uint", "(uint) uint", CostRule::Unit),
+    ("uint", "(double) uint", CostRule::Unit),
+    ("uint", "(int) uint", CostRule::Unit),
+    ("uint", "(string) uint", CostRule::Unit),
+    ("matches", "(string, string) bool", CostRule::Unit),
+    ("optional.of optional.ofNonZeroValue", "(V) optional(V)", CostRule::Unit),
+    ("optional.none", "() optional(V)", CostRule::Unit),
+    ("optional.unwrap", "(list(optional(V))) list(V)", CostRule::Unit),
+    ("sets.contains sets.intersects", "(list(T), list(T)) bool", CostRule::Sets(1)),
+    ("sets.equivalent", "(list(T), list(T)) bool", CostRule::Sets(2)),
+    ("strings.quote", "(string) string", CostRule::Quote),
+    ("cel.@mapInsert", "(map(K, V), K, V) map(K, V)", CostRule::Unit),
+    ("cel.@mapInsert", "(map(K, V), map(K, V)) map(K, V)", CostRule::Unit),
+    ("url", "(string) kubernetes.URL", CostRule::ParseUrl),
+    ("isURL", "(string) bool", CostRule::Unit),
+    ("ip", "(string) net.IP", CostRule::Parse),
+    ("isIP isCIDR", "(string) bool", CostRule::Parse),
+    ("ip.isCanonical", "(string) bool", CostRule::Canonical),
+    ("cidr", "(string) net.CIDR", CostRule::Parse),
+    ("quantity", "(string) kubernetes.Quantity", CostRule::Parse),
+    ("isQuantity", "(string) bool", CostRule::Parse),
+    ("sign", "(kubernetes.Quantity) int", CostRule::Unit),
+    ("semver", "(string) kubernetes.Semver", CostRule::Parse),
+    ("semver", "(string, bool) kubernetes.Semver", CostRule::Parse),
+    ("isSemver", "(string) bool", CostRule::Parse),
+    ("isSemver", "(string, bool) bool", CostRule::Parse),
+    ("format.named", "(string) optional(kubernetes.NamedFormat)", CostRule::Unit),
+    ("format.dns1123Label format.dns1123Subdomain format.dns1035Label", "() kubernetes.NamedFormat", CostRule::Unit),
+    ("format.dns1123LabelPrefix format.dns1123SubdomainPrefix format.dns1035LabelPrefix", "() kubernetes.NamedFormat", CostRule::Unit),
+    ("format.qualifiedName format.labelValue format.uri format.uuid", "() kubernetes.NamedFormat", CostRule::Unit),
+    ("format.byte format.date format.datetime", "() kubernetes.NamedFormat", CostRule::Unit),
 ];
 
 /// Member functions, which are called as `target.function()`.
 #[rustfmt::skip]
-const MEMBERS: &[Row] = &[
-    ("contains", "string.(string) bool", Price::Contains),
-    ("endsWith startsWith", "string.(string) bool", Price::Affix),
-    ("matches", "string.(string) bool", Price::Matches),
-    ("getFullYear getMonth getDayOfYear getDayOfMonth getDate getDayOfWeek", "timestamp.() int", Price::Unit),
-    ("getFullYear getMonth getDayOfYear getDayOfMonth getDate getDayOfWeek", "timestamp.(string) int", Price::Unit),
-    ("getHours getMinutes getSeconds getMilliseconds", "timestamp.() int", Price::Unit),
-    ("getHours getMinutes getSeconds getMilliseconds", "timestamp.(string) int", Price::Unit),
-    ("getHours getMinutes getSeconds getMilliseconds", "duration.() int", Price::Unit),
-    ("value", "optional(V).() V", Price::Unit),
-    ("hasValue", "optional(V).() bool", Price::Unit),
-    ("or", "optional(V).(optional(V)) optional(V)", Price::Unit),
-    ("orValue", "optional(V).(V) V", Price::Unit),
-    ("first last", "list(V).() optional(V)", Price::Unit),
-    ("unwrapOpt", "list(optional(V)).() list(V)", Price::Unit),
-    ("indexOf lastIndexOf", "list(A).(A) int", Price::Traverse),
-    ("indexOf lastIndexOf", "string.(string) int", Price::Traverse),
-    ("indexOf lastIndexOf", "string.(string, int) int", Price::Traverse),
-    ("charAt", "string.(int) string", Price::Unit),
-    ("lowerAscii upperAscii trim", "string.() string", Price::ParseTarget),
-    ("substring", "string.(int) string", Price::ParseTarget),
-    ("substring", "string.(int, int) string", Price::ParseTarget),
-    ("replace", "string.(string, string) string", Price::Replace),
-    ("replace", "string.(string, string, int) string", Price::Replace),
-    ("split", "string.(string) list(string)", Price::Split),
-    ("split", "string.(string, int) list(string)", Price::Split),
-    ("format", "string.(list(dyn)) string", Price::Format),
-    ("join", "list(string).() string", Price::Join),
-    ("join", "list(string).(string) string", Price::Join),
-    ("find", "string.(string) string", Price::Find),
-    ("findAll", "string.(string) list(string)", Price::Find),
-    ("findAll", "string.(string, int) list(string)", Price::Find),
-    ("getScheme getHost getHostname getPort getEscapedPath", "kubernetes.URL.() string", Price::Unit),
-    ("getQuery", "kubernetes.URL.() map(string, list(string))", Price::Unit),
-    ("family", "net.IP.() int", Price::Unit),
-    ("isUnspecified isLoopback isLinkLocalMulticast", "net.IP.() bool", Price::Unit),
-    ("isLinkLocalUnicast isGlobalUnicast", "net.IP.() bool", Price::Unit),
-    ("containsIP", "net.CIDR.(string) bool", Price::ContainsIpString),
-    ("containsIP", "net.CIDR.(net.IP) bool", Price::ContainsIp),
-    ("containsCIDR", "net.CIDR.(string) bool", Price::ContainsCidrString),
-    ("containsCIDR", "net.CIDR.(net.CIDR) bool", Price::ContainsCidr),
-    ("ip", "net.CIDR.() net.IP", Price::Unit),
-    ("prefixLength", "net.CIDR.() int", Price::Unit),
-    ("masked", "net.CIDR.() net.CIDR", Price::Unit),
-    ("isGreaterThan isLessThan", "kubernetes.Quantity.(kubernetes.Quantity) bool", Price::Unit),
-    ("compareTo", "kubernetes.Quantity.(kubernetes.Quantity) int", Price::Unit),
-    ("asApproximateFloat", "kubernetes.Quantity.() double", Price::Unit),
-    ("asInteger", "kubernetes.Quantity.() int", Price::Unit),
-    ("isInteger", "kubernetes.Quantity.() bool", Price::Unit),
-    ("add sub", "kubernetes.Quantity.(kubernetes.Quantity) kubernetes.Quantity", Price::Unit),
-    ("add sub", "kubernetes.Quantity.(int) kubernetes.Quantity", Price::Unit),
-    ("isGreaterThan isLessThan", "kubernetes.Semver.(kubernetes.Semver) bool", Price::Unit),
-    ("compareTo", "kubernetes.Semver.(kubernetes.Semver) int", Price::Unit),
-    ("major minor patch", "kubernetes.Semver.() int", Price::Unit),
-    ("validate", "kubernetes.NamedFormat.(string) optional(list(string))", Price::Validate),
-    ("path", "kubernetes.authorization.Authorizer.(string) kubernetes.authorization.PathCheck", Price::Unit),
-    ("group", "kubernetes.authorization.Authorizer.(string) kubernetes.authorization.GroupCheck", Price::Unit),
-    ("serviceAccount", "kubernetes.authorization.Authorizer.(string, string) kubernetes.authorization.Authorizer", Price::Unit),
-    ("resource", "kubernetes.authorization.GroupCheck.(string) kubernetes.authorization.ResourceCheck", Price::Unit),
-    ("subresource namespace name", "kubernetes.authorization.ResourceCheck.(string) kubernetes.authorization.ResourceCheck", Price::Unit),
-    ("fieldSelector labelSelector", "kubernetes.authorization.ResourceCheck.(string) kubernetes.authorization.ResourceCheck", Price::Selector),
-    ("check", "kubernetes.authorization.PathCheck.(string) kubernetes.authorization.Decision", Price::Authorize),
-    ("check", "kubernetes.authorization.ResourceCheck.(string) kubernetes.authorization.Decision", Price::Authorize),
-    ("errored allowed", "kubernetes.authorization.Decision.() bool", Price::Unit),
-    ("error reason", "kubernetes.authorization.Decision.() string", Price::Unit),
+const MEMBER_FUNCTIONS: &[Row] = &[
+    ("contains", "string.(string) bool", CostRule::Contains),
+    ("endsWith startsWith", "string.(string) bool", CostRule::Affix),
+    ("matches", "string.(string) bool", CostRule::Matches),
+    ("getFullYear getMonth getDayOfYear getDayOfMonth getDate getDayOfWeek", "timestamp.() int", CostRule::Unit),
+    ("getFullYear getMonth getDayOfYear getDayOfMonth getDate getDayOfWeek", "timestamp.(string) int", CostRule::Unit),
+    ("getHours getMinutes getSeconds getMilliseconds", "timestamp.() int", CostRule::Unit),
+    ("getHours getMinutes getSeconds getMilliseconds", "timestamp.(string) int", CostRule::Unit),
+    ("getHours getMinutes getSeconds getMilliseconds", "duration.() int", CostRule::Unit),
+    ("value", "optional(V).() V", CostRule::Unit),
+    ("hasValue", "optional(V).() bool", CostRule::Unit),
+    ("or", "optional(V).(optional(V)) optional(V)", CostRule::Unit),
+    ("orValue", "optional(V).(V) V", CostRule::Unit),
+    ("first last", "list(V).() optional(V)", CostRule::Unit),
+    ("unwrapOpt", "list(optional(V)).() list(V)", CostRule::Unit),
+    ("indexOf lastIndexOf", "list(A).(A) int", CostRule::Traverse),
+    ("indexOf lastIndexOf", "string.(string) int", CostRule::Traverse),
+    ("indexOf lastIndexOf", "string.(string, int) int", CostRule::Traverse),
+    ("charAt", "string.(int) string", CostRule::Unit),
+    ("lowerAscii upperAscii trim", "string.() string", CostRule::ParseTarget),
+    ("substring", "string.(int) string", CostRule::ParseTarget),
+    ("substring", "string.(int, int) string", CostRule::ParseTarget),
+    ("replace", "string.(string, string) string", CostRule::Replace),
+    ("replace", "string.(string, string, int) string", CostRule::Replace),
+    ("split", "string.(string) list(string)", CostRule::Split),
+    ("split", "string.(string, int) list(string)", CostRule::Split),
+    ("format", "string.(list(dyn)) string", CostRule::Format),
+    ("join", "list(string).() string", CostRule::Join),
+    ("join", "list(string).(string) string", CostRule::Join),
+    ("find", "string.(string) string", CostRule::Find),
+    ("findAll", "string.(string) list(string)", CostRule::Find),
+    ("findAll", "string.(string, int) list(string)", CostRule::Find),
+    ("getScheme getHost getHostname getPort getEscapedPath", "kubernetes.URL.() string", CostRule::Unit),
+    ("getQuery", "kubernetes.URL.() map(string, list(string))", CostRule::Unit),
+    ("family", "net.IP.() int", CostRule::Unit),
+    ("isUnspecified isLoopback isLinkLocalMulticast", "net.IP.() bool", CostRule::Unit),
+    ("isLinkLocalUnicast isGlobalUnicast", "net.IP.() bool", CostRule::Unit),
+    ("containsIP", "net.CIDR.(string) bool", CostRule::ContainsIpString),
+    ("containsIP", "net.CIDR.(net.IP) bool", CostRule::ContainsIp),
+    ("containsCIDR", "net.CIDR.(string) bool", CostRule::ContainsCidrString),
+    ("containsCIDR", "net.CIDR.(net.CIDR) bool", CostRule::ContainsCidr),
+    ("ip", "net.CIDR.() net.IP", CostRule::Unit),
+    ("prefixLength", "net.CIDR.() int", CostRule::Unit),
+    ("masked", "net.CIDR.() net.CIDR", CostRule::Unit),
+    ("isGreaterThan isLessThan", "kubernetes.Quantity.(kubernetes.Quantity) bool", CostRule::Unit),
+    ("compareTo", "kubernetes.Quantity.(kubernetes.Quantity) int", CostRule::Unit),
+    ("asApproximateFloat", "kubernetes.Quantity.() double", CostRule::Unit),
+    ("asInteger", "kubernetes.Quantity.() int", CostRule::Unit),
+    ("isInteger", "kubernetes.Quantity.() bool", CostRule::Unit),
+    ("add sub", "kubernetes.Quantity.(kubernetes.Quantity) kubernetes.Quantity", CostRule::Unit),
+    ("add sub", "kubernetes.Quantity.(int) kubernetes.Quantity", CostRule::Unit),
+    ("isGreaterThan isLessThan", "kubernetes.Semver.(kubernetes.Semver) bool", CostRule::Unit),
+    ("compareTo", "kubernetes.Semver.(kubernetes.Semver) int", CostRule::Unit),
+    ("major minor patch", "kubernetes.Semver.() int", CostRule::Unit),
+    ("validate", "kubernetes.NamedFormat.(string) optional(list(string))", CostRule::Validate),
+    ("path", "kubernetes.authorization.Authorizer.(string) kubernetes.authorization.PathCheck", CostRule::Unit),
+    ("group", "kubernetes.authorization.Authorizer.(string) kubernetes.authorization.GroupCheck", CostRule::Unit),
+    ("serviceAccount", "kubernetes.authorization.Authorizer.(string, string) kubernetes.authorization.Authorizer", CostRule::Unit),
+    ("resource", "kubernetes.authorization.GroupCheck.(string) kubernetes.authorization.ResourceCheck", CostRule::Unit),
+    ("subresource namespace name", "kubernetes.authorization.ResourceCheck.(string) kubernetes.authorization.ResourceCheck", CostRule::Unit),
+    ("fieldSelector labelSelector", "kubernetes.authorization.ResourceCheck.(string) kubernetes.authorization.ResourceCheck", CostRule::Selector),
+    ("check", "kubernetes.authorization.PathCheck.(string) kubernetes.authorization.Decision", CostRule::Authorize),
+    ("check", "kubernetes.authorization.ResourceCheck.(string) kubernetes.authorization.Decision", CostRule::Authorize),
+    ("errored allowed", "kubernetes.authorization.Decision.() bool", CostRule::Unit),
+    ("error reason", "kubernetes.authorization.Decision.() string", CostRule::Unit),
 ];
 
 /// List functions with one overload per element type.
-const LISTS: [(&str, &str, &str, Price); 3] = [
-    ("int uint double bool duration timestamp string bytes", "list(T).() bool", "isSorted", Price::Traverse),
-    ("int uint double duration", "list(T).() T", "sum", Price::Traverse),
-    ("int uint double bool duration timestamp string bytes", "list(T).() T", "max min", Price::Traverse),
+const LIST_FUNCTIONS: [(&str, &str, &str, CostRule); 3] = [
+    ("int uint double bool duration timestamp string bytes", "list(T).() bool", "isSorted", CostRule::Traverse),
+    ("int uint double duration", "list(T).() T", "sum", CostRule::Traverse),
+    ("int uint double bool duration timestamp string bytes", "list(T).() T", "max min", CostRule::Traverse),
 ];
 
 /// Types that are defined by libraries.
@@ -317,13 +318,13 @@ pub fn type_by_name(name: &str) -> Option<Type> {
         "null_type" => Type::Null,
         "type" => Type::Type(None),
         "optional_type" => Type::optional(Type::Dyn),
-        "bool" | "bytes" | "double" | "int" | "string" | "uint" | "net.IP" | "net.CIDR" => Reader(name).read(),
+        "bool" | "bytes" | "double" | "int" | "string" | "uint" | "net.IP" | "net.CIDR" => SignatureParser(name).read(),
         _ => return None,
     })
 }
 
-fn overload(signature: &str, price: Price) -> Overload {
-    let mut reader = Reader(signature);
+fn parse_overload(signature: &str, price: CostRule) -> Overload {
+    let mut reader = SignatureParser(signature);
     let mut args = Vec::new();
     let member = !signature.starts_with('(');
     if member {
@@ -344,13 +345,13 @@ fn overload(signature: &str, price: Price) -> Overload {
         .collect();
     letters.sort_unstable();
     letters.dedup();
-    Overload { member, args, result, letters, price }
+    Overload { member, args, result, type_params: letters, price }
 }
 
 /// Reads the types of a signature.
-struct Reader<'a>(&'a str);
+struct SignatureParser<'a>(&'a str);
 
-impl Reader<'_> {
+impl SignatureParser<'_> {
     fn take(&mut self, text: &str) -> bool {
         let rest = self.0.strip_prefix(text);
         self.0 = rest.unwrap_or(self.0);
@@ -401,7 +402,7 @@ mod tests {
     fn show(name: &str) -> Vec<String> {
         let list = |types: &[Type]| types.iter().map(Type::to_string).collect::<Vec<_>>().join(", ");
         let overloads = find(name).unwrap_or_default().iter();
-        overloads.map(|o| format!("{} ({}) -> {} {:?}", o.member, list(&o.args), o.result, o.letters)).collect()
+        overloads.map(|o| format!("{} ({}) -> {} {:?}", o.member, list(&o.args), o.result, o.type_params)).collect()
     }
 
     #[test]
@@ -416,8 +417,8 @@ mod tests {
     /// Every word of every signature is a type: else it would be read as a letter.
     #[test]
     fn only_capital_letters_are_parameters() {
-        for (_, signature, price) in TABLE.iter().chain(MEMBERS) {
-            let overload = overload(signature, *price);
+        for (_, signature, price) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {
+            let overload = parse_overload(signature, *price);
             for t in overload.args.iter().chain([&overload.result]) {
                 if let Type::Param(Param::Letter(letter)) = t {
                     assert!(letter.is_ascii_uppercase(), "{signature}");

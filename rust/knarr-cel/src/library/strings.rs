@@ -1,7 +1,7 @@
 //! Functions of strings. Positions are counted in characters.
 
-use crate::runtime::memory::check_text;
-use crate::runtime::val::{List, Result, Val, fault, no_overload};
+use crate::runtime::memory::check_string_size;
+use crate::runtime::val::{List, Result, Val, eval_error, no_overload};
 
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some(Val::Str(s)) = args.first() else {
@@ -16,7 +16,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("startsWith", [Val::Str(part)]) => Val::Bool(s.starts_with(&**part)),
         ("endsWith", [Val::Str(part)]) => Val::Bool(s.ends_with(&**part)),
         ("charAt", [Val::Int(at)]) => {
-            let at = position(s, *at)?;
+            let at = byte_offset(s, *at)?;
             Val::text(s[at..].chars().next().map(String::from).unwrap_or_default())
         }
         ("indexOf", [Val::Str(part)]) => Val::Int(index_of(s, part, 0)?),
@@ -35,12 +35,12 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
         ("lowerAscii", []) => Val::text(s.to_ascii_lowercase()),
         ("upperAscii", []) => Val::text(s.to_ascii_uppercase()),
         ("trim", []) => Val::text(s.trim()),
-        ("substring", [Val::Int(start)]) => Val::text(&s[position(s, *start)?..]),
+        ("substring", [Val::Int(start)]) => Val::text(&s[byte_offset(s, *start)?..]),
         ("substring", [Val::Int(start), Val::Int(end)]) => {
             if start > end {
-                return fault(format!("invalid substring range. start: {start}, end: {end}"));
+                return eval_error(format!("invalid substring range. start: {start}, end: {end}"));
             }
-            Val::text(&s[position(s, *start)?..position(s, *end)?])
+            Val::text(&s[byte_offset(s, *start)?..byte_offset(s, *end)?])
         }
         ("replace", [Val::Str(old), Val::Str(new)]) => replace(s, old, new, -1)?,
         ("replace", [Val::Str(old), Val::Str(new), Val::Int(n)]) => replace(s, old, new, *n)?,
@@ -52,9 +52,9 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
 }
 
 /// Converts a character index, which may equal the length, to a byte offset.
-fn position(s: &str, at: i64) -> Result<usize> {
+fn byte_offset(s: &str, at: i64) -> Result<usize> {
     let found = usize::try_from(at).ok().and_then(|at| s.char_indices().map(|(i, _)| i).chain([s.len()]).nth(at));
-    found.map_or_else(|| fault(format!("index out of range: {at}")), Ok)
+    found.map_or_else(|| eval_error(format!("index out of range: {at}")), Ok)
 }
 
 fn index_of(s: &str, part: &str, from: i64) -> Result<i64> {
@@ -62,9 +62,9 @@ fn index_of(s: &str, part: &str, from: i64) -> Result<i64> {
         return Ok(from);
     }
     if from < 0 {
-        return fault(format!("index out of range: {from}"));
+        return eval_error(format!("index out of range: {from}"));
     }
-    let Ok(start) = position(s, from) else { return Ok(-1) };
+    let Ok(start) = byte_offset(s, from) else { return Ok(-1) };
     Ok(s[start..].find(part).map_or(-1, |at| from + s[start..start + at].chars().count() as i64))
 }
 
@@ -73,9 +73,9 @@ fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
         return Ok(from);
     }
     if from < 0 {
-        return fault(format!("index out of range: {from}"));
+        return eval_error(format!("index out of range: {from}"));
     }
-    let Ok(start) = position(s, from) else { return Ok(-1) };
+    let Ok(start) = byte_offset(s, from) else { return Ok(-1) };
     if start == s.len() {
         return Ok(-1);
     }
@@ -90,7 +90,7 @@ fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
 fn replace<'a>(s: &str, old: &str, new: &str, n: i64) -> Result<Val<'a>> {
     let limit = usize::try_from(n).unwrap_or(usize::MAX);
     if new.len() > old.len() {
-        check_text(s.len() + s.matches(old).take(limit).count() * (new.len() - old.len()))?;
+        check_string_size(s.len() + s.matches(old).take(limit).count() * (new.len() - old.len()))?;
     }
     Ok(Val::text(s.replacen(old, new, limit)))
 }
@@ -128,9 +128,9 @@ fn join<'a>(list: &List<'_>, separator: &str) -> Result<Val<'a>> {
         }
         match item? {
             Val::Str(s) => joined.push_str(&s),
-            other => return fault(format!("join: invalid input: {other}")),
+            other => return eval_error(format!("join: invalid input: {other}")),
         }
-        check_text(joined.len())?;
+        check_string_size(joined.len())?;
     }
     Ok(Val::text(joined))
 }

@@ -23,11 +23,11 @@ pub fn parse(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
     // Kubernetes parses twice, because a request URI keeps the fragment in its path or query.
     Url::read(text, true).map_err(wrap)?;
-    reference(text)
+    parse_reference(text)
 }
 
 /// Parses any URL, including a relative one. Errors have Go's text.
-pub fn reference(text: &str) -> Result<Url> {
+pub fn parse_reference(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
     let (before, fragment) = text.split_once('#').unwrap_or((text, ""));
     let mut url = Url::read(before, false).map_err(wrap)?;
@@ -46,7 +46,7 @@ impl Url {
         if text == "*" {
             return Ok(Self { path: "*".to_owned(), ..Self::default() });
         }
-        let (scheme, rest) = scheme(text)?;
+        let (scheme, rest) = split_scheme(text)?;
         let (mut rest, query) = match rest.split_once('?') {
             Some((rest, query)) => (rest, Some(query.to_owned())),
             None => (rest, None),
@@ -68,7 +68,7 @@ impl Url {
             && let Some(after) = rest.strip_prefix("//")
         {
             let end = after.find('/').unwrap_or(after.len());
-            url.authority(&after[..end])?;
+            url.parse_authority(&after[..end])?;
             rest = &after[end..];
         }
         unescape(rest, false)?;
@@ -76,7 +76,7 @@ impl Url {
         Ok(url)
     }
 
-    fn authority(&mut self, text: &str) -> Result<()> {
+    fn parse_authority(&mut self, text: &str) -> Result<()> {
         let (user, host) = match text.rsplit_once('@') {
             Some((user, host)) => (Some(user), host),
             None => (None, text),
@@ -102,7 +102,7 @@ impl Url {
     }
 
     /// The host without its port, and the port.
-    fn split(&self) -> (&str, &str) {
+    fn split_host_port(&self) -> (&str, &str) {
         let end = self.host.rfind(']').map_or(0, |end| end + 1);
         let (name, port) = match self.host[end..].rfind(':') {
             Some(colon) => (&self.host[..end + colon], &self.host[end + colon + 1..]),
@@ -112,11 +112,11 @@ impl Url {
     }
 
     pub fn hostname(&self) -> &str {
-        self.split().0
+        self.split_host_port().0
     }
 
     pub fn port(&self) -> &str {
-        self.split().1
+        self.split_host_port().1
     }
 
     pub fn escaped_path(&self) -> String {
@@ -130,7 +130,7 @@ impl Url {
     }
 
     /// The query parameters by name. Malformed ones are skipped.
-    pub fn pairs(&self) -> Vec<(String, Vec<String>)> {
+    pub fn query_pairs(&self) -> Vec<(String, Vec<String>)> {
         let mut pairs: Vec<(String, Vec<String>)> = Vec::new();
         let parts = self.query.as_deref().unwrap_or("").split('&');
         for part in parts.filter(|part| !part.is_empty() && !part.contains(';')) {
@@ -147,7 +147,7 @@ impl Url {
 }
 
 /// The scheme before the first colon, if there is one.
-fn scheme(text: &str) -> Result<(&str, &str)> {
+fn split_scheme(text: &str) -> Result<(&str, &str)> {
     for (i, c) in text.char_indices() {
         match c {
             'a'..='z' | 'A'..='Z' => {}
@@ -220,7 +220,7 @@ mod tests {
         assert_eq!((url.scheme.as_str(), url.host.as_str()), ("https", "[::1]:80"));
         assert_eq!((url.hostname(), url.port(), url.escaped_path().as_str()), ("::1", "80", "/a%20b/c"));
         let pair = |name: &str, values: &[&str]| (name.to_owned(), values.iter().map(|v| (*v).to_owned()).collect());
-        assert_eq!(url.pairs(), [pair("x", &["1", "2"]), pair("y", &["+"])]);
+        assert_eq!(url.query_pairs(), [pair("x", &["1", "2"]), pair("y", &["+"])]);
         assert_eq!(parse("/a b").unwrap().escaped_path(), "/a%20b");
     }
 

@@ -1,9 +1,9 @@
 //! Equality, order and membership.
 
 use crate::runtime::val::{
-    Library, List, Map, Result, Val, compare_numbers, fault, hash_scalar, no_overload, same_scalar,
+    LibraryValue, List, Map, Result, Val, compare_numbers, eval_error, hash_scalar, no_overload, same_scalar,
 };
-use crate::schema::{Kind, Merge};
+use crate::schema::{Kind, ListType};
 use hashbrown::HashTable;
 use knarr_value::Str;
 use std::cmp::Ordering;
@@ -25,12 +25,12 @@ pub fn equal(a: &Val<'_>, b: &Val<'_>) -> Result<bool> {
             _ => a.is_none() && b.is_none(),
         },
         (Val::Library(a), Val::Library(b)) => match (&**a, &**b) {
-            (Library::Ip(a), Library::Ip(b)) => a == b,
-            (Library::Cidr(a, n), Library::Cidr(b, m)) => (a, n) == (b, m),
-            (Library::Url(a), Library::Url(b)) => a.to_string() == b.to_string(),
-            (Library::Quantity(a, _), Library::Quantity(b, _)) => a == b,
-            (Library::Semver(a), Library::Semver(b)) => a.cmp(b) == Ordering::Equal,
-            (Library::Format(a), Library::Format(b)) => a == b,
+            (LibraryValue::Ip(a), LibraryValue::Ip(b)) => a == b,
+            (LibraryValue::Cidr(a, n), LibraryValue::Cidr(b, m)) => (a, n) == (b, m),
+            (LibraryValue::Url(a), LibraryValue::Url(b)) => a.to_string() == b.to_string(),
+            (LibraryValue::Quantity(a, _), LibraryValue::Quantity(b, _)) => a == b,
+            (LibraryValue::Semver(a), LibraryValue::Semver(b)) => a.cmp(b) == Ordering::Equal,
+            (LibraryValue::Format(a), LibraryValue::Format(b)) => a == b,
             _ => return no_overload(),
         },
         (Val::Library(_), _) => return no_overload(),
@@ -44,17 +44,17 @@ fn equal_lists(a: &List<'_>, b: &List<'_>) -> Result<bool> {
     if a.len() != b.len() {
         return Ok(false);
     }
-    match a.merge() {
-        Some((Merge::Set, _)) => {
-            let set = Set::of(a, &Merge::Set)?;
+    match a.list_type() {
+        Some((ListType::Set, _)) => {
+            let set = ItemIndex::of(a, &ListType::Set)?;
             for item in b.iter() {
                 if set.find(&item?)?.is_none() {
                     return Ok(false);
                 }
             }
         }
-        Some((keys @ Merge::Keys(_), _)) => {
-            let set = Set::of(a, keys)?;
+        Some((keys @ ListType::Keys(_), _)) => {
+            let set = ItemIndex::of(a, keys)?;
             for item in b.iter() {
                 let item = item?;
                 match set.find(&item)? {
@@ -120,14 +120,14 @@ pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
 
 /// Concatenates two lists. Sets are united; in keyed lists, items of `b` replace those with the same keys.
 pub fn add<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
-    let Some((merge @ (Merge::Set | Merge::Keys(_)), decl)) = a.merge() else {
+    let Some((merge @ (ListType::Set | ListType::Keys(_)), decl)) = a.list_type() else {
         return Ok(match (a.len(), b.len()) {
             (0, _) => b.clone(),
             (_, 0) => a.clone(),
-            (n, m) => List::Sum(std::sync::Arc::new((a.clone(), b.clone())), n + m),
+            (n, m) => List::Concat(std::sync::Arc::new((a.clone(), b.clone())), n + m),
         });
     };
-    let mut set = Set::of(a, merge)?;
+    let mut set = ItemIndex::of(a, merge)?;
     for item in b.iter() {
         let item = item?;
         match set.find(&item)? {
@@ -135,19 +135,19 @@ pub fn add<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
             None => set.push(item)?,
         }
     }
-    Ok(List::Own(std::sync::Arc::new(set.items), Some(decl)))
+    Ok(List::Owned(std::sync::Arc::new(set.items), Some(decl)))
 }
 
 /// An index of list items, by value or by key fields.
-struct Set<'a, 'm> {
+struct ItemIndex<'a, 'm> {
     items: Vec<Val<'a>>,
     index: HashTable<usize>,
-    merge: &'m Merge,
+    merge: &'m ListType,
 }
 
-impl<'a, 'm> Set<'a, 'm> {
-    fn of(list: &List<'a>, merge: &'m Merge) -> Result<Self> {
-        let mut set = Set { items: Vec::with_capacity(list.len()), index: HashTable::new(), merge };
+impl<'a, 'm> ItemIndex<'a, 'm> {
+    fn of(list: &List<'a>, merge: &'m ListType) -> Result<Self> {
+        let mut set = ItemIndex { items: Vec::with_capacity(list.len()), index: HashTable::new(), merge };
         list.iter().try_for_each(|item| set.push(item?))?;
         Ok(set)
     }
@@ -168,21 +168,21 @@ impl<'a, 'm> Set<'a, 'm> {
     /// Returns the position of the last matching item.
     fn find(&self, item: &Val<'_>) -> Result<Option<usize>> {
         let hash = self.hash(item)?;
-        let found = self.index.find(hash, |i| same(&self.items[*i], item, self.merge).unwrap_or(false));
+        let found = self.index.find(hash, |i| is_same_item(&self.items[*i], item, self.merge).unwrap_or(false));
         Ok(found.copied())
     }
 }
 
 fn keys_of<'a>(item: &Val<'a>, keys: &[Str]) -> Result<Vec<Option<Val<'a>>>> {
     let Val::Map(map) = item else {
-        return fault("unexpected data format for element of array with x-kubernetes-list-type=map");
+        return eval_error("unexpected data format for element of array with x-kubernetes-list-type=map");
     };
     keys.iter().map(|key| map.find(crate::escape::escape(key).as_deref().unwrap_or(key))).collect()
 }
 
-fn hash(item: &Val<'_>, merge: &Merge) -> Result<u64> {
+fn hash(item: &Val<'_>, merge: &ListType) -> Result<u64> {
     match merge {
-        Merge::Keys(keys) => {
+        ListType::Keys(keys) => {
             let keys = keys_of(item, keys)?;
             Ok(keys.iter().flatten().fold(0, |sum: u64, key| sum.rotate_left(5) ^ hash_scalar(key)))
         }
@@ -202,9 +202,9 @@ fn hash_deep(value: &Val<'_>) -> u64 {
     }
 }
 
-fn same(a: &Val<'_>, b: &Val<'_>, merge: &Merge) -> Result<bool> {
+fn is_same_item(a: &Val<'_>, b: &Val<'_>, merge: &ListType) -> Result<bool> {
     match merge {
-        Merge::Keys(keys) => {
+        ListType::Keys(keys) => {
             let (a, b) = (keys_of(a, keys)?, keys_of(b, keys)?);
             Ok(a.iter().zip(&b).all(|pair| match pair {
                 (Some(a), Some(b)) => same_scalar(a, b),
@@ -227,7 +227,7 @@ pub fn compare(a: &Val<'_>, b: &Val<'_>) -> Result<Ordering> {
         (Val::Time(a), Val::Time(b)) => a.utc.cmp(&b.utc),
         _ => match compare_numbers(a, b) {
             Some(order) => order,
-            None if is_number(a) && is_number(b) => return fault("NaN values cannot be ordered"),
+            None if is_number(a) && is_number(b) => return eval_error("NaN values cannot be ordered"),
             None => return no_overload(),
         },
     })

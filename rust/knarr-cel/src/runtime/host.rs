@@ -11,9 +11,9 @@ pub trait Host<'a> {
 }
 
 /// The host of expressions that have neither `variables` nor `authorizer`.
-pub struct Alone;
+pub struct NoHost;
 
-impl<'a> Host<'a> for Alone {
+impl<'a> Host<'a> for NoHost {
     fn variable(&self, _name: &str) -> Option<Result<Val<'a>>> {
         None
     }

@@ -1,7 +1,7 @@
 //! Limits the size of the values that an evaluation creates. Kubernetes' costs do not bound it: `x + x` doubles a list
 //! for one unit, and `replace()` is charged by the length of its input.
 
-use crate::runtime::val::{Fault, List, Map, Result, Text, Val};
+use crate::runtime::val::{EvalError, List, Map, Result, Text, Val};
 
 /// The maximum size of a string that a function creates. Concatenating this much exceeds the cost limit anyway.
 pub const TEXT_BYTES_MAX: usize = 10 << 20;
@@ -11,8 +11,8 @@ const BYTES_MAX: usize = 256 << 20;
 const DEPTH_MAX: usize = 512;
 
 /// Fails if a string of this size exceeds the limit.
-pub fn check_text(bytes: usize) -> Result<()> {
-    if bytes > TEXT_BYTES_MAX { Err(Fault::Limit) } else { Ok(()) }
+pub fn check_string_size(bytes: usize) -> Result<()> {
+    if bytes > TEXT_BYTES_MAX { Err(EvalError::Limit) } else { Ok(()) }
 }
 
 /// The bytes that an evaluation has allocated so far.
@@ -23,37 +23,37 @@ impl Memory {
     /// Counts a new value, or a new part of one. Borrowed data counts as one item. Errors: a limit is exceeded.
     #[inline]
     pub fn count(&mut self, value: &Val<'_>) -> Result<()> {
-        if matches!(value, Val::Bool(_)) { Ok(()) } else { self.value(value, 0) }
+        if matches!(value, Val::Bool(_)) { Ok(()) } else { self.count_value(value, 0) }
     }
 
     fn add(&mut self, bytes: usize, depth: usize) -> Result<()> {
         self.0 = self.0.saturating_add(bytes);
-        if self.0 > BYTES_MAX || depth > DEPTH_MAX { Err(Fault::Limit) } else { Ok(()) }
+        if self.0 > BYTES_MAX || depth > DEPTH_MAX { Err(EvalError::Limit) } else { Ok(()) }
     }
 
-    fn value(&mut self, value: &Val<'_>, depth: usize) -> Result<()> {
+    fn count_value(&mut self, value: &Val<'_>, depth: usize) -> Result<()> {
         self.add(size_of::<Val<'_>>(), depth)?;
         match value {
-            Val::Str(Text::Shared(text)) => check_text(text.len()).and(self.add(text.len(), depth)),
-            Val::Bytes(bytes) => check_text(bytes.len()).and(self.add(bytes.len(), depth)),
-            Val::List(list @ (List::Own(..) | List::Sum(..))) => self.list(list, depth + 1),
+            Val::Str(Text::Shared(text)) => check_string_size(text.len()).and(self.add(text.len(), depth)),
+            Val::Bytes(bytes) => check_string_size(bytes.len()).and(self.add(bytes.len(), depth)),
+            Val::List(list @ (List::Owned(..) | List::Concat(..))) => self.count_list(list, depth + 1),
             Val::Map(map @ Map::Own(_)) => map.iter().try_for_each(|(key, value)| {
-                self.value(&key, depth + 1)?;
-                self.value(&value?, depth + 1)
+                self.count_value(&key, depth + 1)?;
+                self.count_value(&value?, depth + 1)
             }),
-            Val::Optional(Some(value)) => self.value(value, depth + 1),
+            Val::Optional(Some(value)) => self.count_value(value, depth + 1),
             _ => Ok(()),
         }
     }
 
-    fn list(&mut self, list: &List<'_>, depth: usize) -> Result<()> {
+    fn count_list(&mut self, list: &List<'_>, depth: usize) -> Result<()> {
         match list {
             List::Json(items, _) => self.add(items.len() * size_of::<Val<'_>>(), depth),
-            List::Own(items, _) => items.iter().try_for_each(|item| self.value(item, depth)),
-            List::Sum(parts, _) => {
+            List::Owned(items, _) => items.iter().try_for_each(|item| self.count_value(item, depth)),
+            List::Concat(parts, _) => {
                 self.add(0, depth)?;
-                self.list(&parts.0, depth + 1)?;
-                self.list(&parts.1, depth + 1)
+                self.count_list(&parts.0, depth + 1)?;
+                self.count_list(&parts.1, depth + 1)
             }
         }
     }

@@ -4,8 +4,8 @@
 use crate::compiler::types::Type;
 use crate::library::formats;
 pub use crate::library::formats::Time;
-pub use crate::runtime::error::{Fault, Result, fault, no_overload};
-use crate::schema::{DYNAMIC, Decl, Kind, Merge};
+pub use crate::runtime::error::{EvalError, Result, eval_error, no_overload};
+use crate::schema::{DYNAMIC, Decl, Kind, ListType};
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 use knarr_value::{Map as JsonMap, Quantity, Value};
@@ -32,7 +32,7 @@ pub enum Val<'a> {
     Optional(Option<Arc<Val<'a>>>),
     /// The name of a type.
     Type(Text<'a>),
-    Library(Arc<Library>),
+    Library(Arc<LibraryValue>),
     /// JSON of a type that the schema does not declare. It can only be compared.
     Json(&'a Value),
     /// The variable `variables`, whose fields the host computes (`host.rs`).
@@ -57,7 +57,7 @@ impl std::ops::Deref for Text<'_> {
 
 /// Values of Kubernetes' libraries.
 #[derive(Debug)]
-pub enum Library {
+pub enum LibraryValue {
     Ip(IpAddr),
     Cidr(IpAddr, u8),
     Url(crate::library::url::Url),
@@ -65,7 +65,7 @@ pub enum Library {
     Quantity(Quantity, bool),
     Semver(crate::library::semver::Semver),
     Format(&'static str),
-    Authority(crate::library::authz_values::Authority),
+    Authority(crate::library::authz_values::AuthzValue),
 }
 
 impl<'a> Val<'a> {
@@ -74,14 +74,14 @@ impl<'a> Val<'a> {
     }
 
     pub fn list(items: Vec<Val<'a>>) -> Self {
-        Val::List(List::Own(Arc::new(items), None))
+        Val::List(List::Owned(Arc::new(items), None))
     }
 
     pub fn some(value: Val<'a>) -> Self {
         Val::Optional(Some(Arc::new(value)))
     }
 
-    pub fn library(value: Library) -> Self {
+    pub fn library(value: LibraryValue) -> Self {
         Val::Library(Arc::new(value))
     }
 
@@ -90,7 +90,7 @@ impl<'a> Val<'a> {
         Ok(match (&decl.kind, json) {
             (Kind::Dynamic, _) => Val::dynamic(json),
             (_, Value::Null) if decl.nullable => Val::Null,
-            (_, Value::Null) => return fault("invalid data, got null for schema with nullable=false"),
+            (_, Value::Null) => return eval_error("invalid data, got null for schema with nullable=false"),
             (Kind::Unknown, _) => Val::Json(json),
             (Kind::IntOrString | Kind::Str, Value::Str(s)) => Val::Str(Text::Borrowed(s)),
             (Kind::IntOrString | Kind::Int, Value::Int(i)) => Val::Int(*i),
@@ -100,10 +100,10 @@ impl<'a> Val<'a> {
             (Kind::List(..), Value::List(items)) => Val::List(List::Json(items, decl)),
             (Kind::Map(_) | Kind::Object(_), Value::Map(map)) => Val::Map(Map::Json(map, decl)),
             (Kind::Bytes | Kind::Duration | Kind::Date | Kind::DateTime, Value::Str(s)) => {
-                return formatted(s, &decl.kind);
+                return parse_formatted(s, &decl.kind);
             }
             (Kind::IntOrString, _) => {
-                return fault("invalid data, expected XIntOrString value to be either a string or integer");
+                return eval_error("invalid data, expected XIntOrString value to be either a string or integer");
             }
             (kind, _) => {
                 let expected = match kind {
@@ -114,7 +114,7 @@ impl<'a> Val<'a> {
                     Kind::Map(_) | Kind::Object(_) => "a map for the provided schema with type=object",
                     _ => "string",
                 };
-                return fault(format!("invalid data, expected {expected}, got {}", json.type_name()));
+                return eval_error(format!("invalid data, expected {expected}, got {}", json.type_name()));
             }
         })
     }
@@ -167,27 +167,28 @@ impl<'a> Val<'a> {
             Val::Json(_) => "unknown",
             Val::Variables => "kubernetes.variables",
             Val::Library(library) => match **library {
-                Library::Ip(_) => "net.IP",
-                Library::Cidr(..) => "net.CIDR",
-                Library::Url(_) => "kubernetes.URL",
-                Library::Quantity(..) => "kubernetes.Quantity",
-                Library::Semver(_) => "kubernetes.Semver",
-                Library::Format(_) => "kubernetes.NamedFormat",
-                Library::Authority(ref authority) => authority.type_name(),
+                LibraryValue::Ip(_) => "net.IP",
+                LibraryValue::Cidr(..) => "net.CIDR",
+                LibraryValue::Url(_) => "kubernetes.URL",
+                LibraryValue::Quantity(..) => "kubernetes.Quantity",
+                LibraryValue::Semver(_) => "kubernetes.Semver",
+                LibraryValue::Format(_) => "kubernetes.NamedFormat",
+                LibraryValue::Authority(ref authority) => authority.type_name(),
             },
         }
     }
 
     /// Whether the value has type `t`. As in Kubernetes, only the first entry of a list or map is checked.
-    pub fn is(&self, t: &Type) -> bool {
+    pub fn has_type(&self, t: &Type) -> bool {
         match (t, self) {
             (Type::Dyn | Type::Param(_), _) => true,
             (Type::List(element), Val::List(list)) => {
-                list.get(0).is_none_or(|first| first.is_ok_and(|v| v.is(element)))
+                list.get(0).is_none_or(|first| first.is_ok_and(|v| v.has_type(element)))
             }
-            (Type::Map(pair), Val::Map(map)) => {
-                map.iter().next().is_none_or(|(key, value)| key.is(&pair.0) && value.is_ok_and(|v| v.is(&pair.1)))
-            }
+            (Type::Map(pair), Val::Map(map)) => map
+                .iter()
+                .next()
+                .is_none_or(|(key, value)| key.has_type(&pair.0) && value.is_ok_and(|v| v.has_type(&pair.1))),
             _ => t.name() == self.type_name(),
         }
     }
@@ -206,21 +207,21 @@ impl<'a> Val<'a> {
 }
 
 /// Parses a string according to its schema format.
-fn formatted<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
+fn parse_formatted<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
     let (value, name) = match kind {
-        Kind::Bytes => (formats::base64(text).map(|b| Val::Bytes(b.into())), "byte formatted string"),
-        Kind::Duration => (formats::long_duration(text).map(Val::Duration), "duration"),
-        Kind::Date => (formats::time(&format!("{text}T00:00:00Z")).map(Val::Time), "date formatted string"),
+        Kind::Bytes => (formats::decode_base64(text).map(|b| Val::Bytes(b.into())), "byte formatted string"),
+        Kind::Duration => (formats::parse_duration(text).map(Val::Duration), "duration"),
+        Kind::Date => (formats::parse_time(&format!("{text}T00:00:00Z")).map(Val::Time), "date formatted string"),
         // The text may be empty or lack a time zone offset.
         _ => {
             let parsed = match text {
-                "" => formats::time("1970-01-01T00:00:00Z"),
-                _ => formats::time(text).or_else(|| formats::time(&format!("{text}Z"))),
+                "" => formats::parse_time("1970-01-01T00:00:00Z"),
+                _ => formats::parse_time(text).or_else(|| formats::parse_time(&format!("{text}Z"))),
             };
             (parsed.map(Val::Time), "date-time formatted string")
         }
     };
-    value.map_or_else(|| fault(format!("Invalid {name} {text}")), Ok)
+    value.map_or_else(|| eval_error(format!("Invalid {name} {text}")), Ok)
 }
 
 /// Go's shortest text of a number, `%g`.
@@ -259,9 +260,9 @@ impl fmt::Display for Val<'_> {
 pub enum List<'a> {
     Json(&'a [Value], &'a Decl),
     /// A computed list. It keeps the list type of the schema-typed list that it is derived from.
-    Own(Arc<Vec<Val<'a>>>, Option<&'a Decl>),
+    Owned(Arc<Vec<Val<'a>>>, Option<&'a Decl>),
     /// A lazy concatenation of two lists, and its length.
-    Sum(Arc<(List<'a>, List<'a>)>, usize),
+    Concat(Arc<(List<'a>, List<'a>)>, usize),
 }
 
 impl<'a> List<'a> {
@@ -272,8 +273,8 @@ impl<'a> List<'a> {
     pub fn len(&self) -> usize {
         match self {
             List::Json(items, _) => items.len(),
-            List::Own(items, _) => items.len(),
-            List::Sum(_, length) => *length,
+            List::Owned(items, _) => items.len(),
+            List::Concat(_, length) => *length,
         }
     }
 
@@ -288,8 +289,8 @@ impl<'a> List<'a> {
                 Kind::Dynamic => items.get(index).map(|json| Ok(Val::dynamic(json))),
                 _ => None,
             },
-            List::Own(items, _) => items.get(index).cloned().map(Ok),
-            List::Sum(parts, _) => {
+            List::Owned(items, _) => items.get(index).cloned().map(Ok),
+            List::Concat(parts, _) => {
                 let first = parts.0.len();
                 if index < first { parts.0.get(index) } else { parts.1.get(index - first) }
             }
@@ -301,9 +302,9 @@ impl<'a> List<'a> {
     }
 
     /// How the list is compared and added, if it comes from declared data.
-    pub fn merge(&self) -> Option<(&'a Merge, &'a Decl)> {
+    pub fn list_type(&self) -> Option<(&'a ListType, &'a Decl)> {
         match self {
-            List::Json(_, decl) | List::Own(_, Some(decl)) => match &decl.kind {
+            List::Json(_, decl) | List::Owned(_, Some(decl)) => match &decl.kind {
                 Kind::List(_, merge) => Some((merge, decl)),
                 _ => None,
             },
@@ -316,7 +317,7 @@ impl<'a> List<'a> {
 pub enum Map<'a> {
     /// A declared map or object.
     Json(&'a JsonMap, &'a Decl),
-    Own(Arc<OwnMap<'a>>),
+    Own(Arc<OwnedMap<'a>>),
 }
 
 impl<'a> Map<'a> {
@@ -386,12 +387,12 @@ impl<'a> Map<'a> {
 
 /// A computed map with scalar keys, in insertion order.
 #[derive(Clone, Debug, Default)]
-pub struct OwnMap<'a> {
+pub struct OwnedMap<'a> {
     entries: Vec<(Val<'a>, Val<'a>)>,
     index: HashTable<usize>,
 }
 
-impl<'a> OwnMap<'a> {
+impl<'a> OwnedMap<'a> {
     fn position(&self, key: &Val<'_>) -> Option<usize> {
         self.index.find(hash_scalar(key), |i| same_scalar(&self.entries[*i].0, key)).copied()
     }
@@ -415,8 +416,8 @@ impl<'a> OwnMap<'a> {
     }
 }
 
-impl<'a> From<OwnMap<'a>> for Val<'a> {
-    fn from(map: OwnMap<'a>) -> Self {
+impl<'a> From<OwnedMap<'a>> for Val<'a> {
+    fn from(map: OwnedMap<'a>) -> Self {
         Val::Map(Map::Own(Arc::new(map)))
     }
 }

@@ -29,7 +29,7 @@ pub enum Literal {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Node {
     /// A placeholder for invalid source, for which an issue has been recorded.
-    Wrong,
+    Invalid,
     Literal(Literal),
     Ident(Str),
     /// The name of a type as a value: `type(1) == int`. The checker makes these.
@@ -143,7 +143,7 @@ impl Ast {
     }
 
     /// The source offset of a node, in code points.
-    pub fn at(&self, id: Id) -> u32 {
+    pub fn offset(&self, id: Id) -> u32 {
         self.nodes[id.index()].1
     }
 
@@ -200,7 +200,7 @@ impl Ast {
     /// The nodes directly below a node.
     pub fn children(&self, id: Id) -> Vec<Id> {
         match self.node(id) {
-            Node::Wrong | Node::Literal(_) | Node::Ident(_) | Node::TypeName(_) | Node::Message(_) => Vec::new(),
+            Node::Invalid | Node::Literal(_) | Node::Ident(_) | Node::TypeName(_) | Node::Message(_) => Vec::new(),
             Node::Select { operand, .. } => vec![*operand],
             Node::Call { target, args, .. } => target.iter().chain(args).copied().collect(),
             Node::List(elements) => elements.iter().map(|e| e.value).collect(),

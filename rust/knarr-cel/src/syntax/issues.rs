@@ -28,10 +28,10 @@ impl Issue {
 pub fn render(source: &str, issues: &[Issue]) -> String {
     let lines: Vec<&str> = source.split('\n').collect();
     let mut placed: Vec<(Option<(usize, usize)>, &Issue)> =
-        issues.iter().map(|issue| (issue.at.map(|at| place(&lines, at as usize)), issue)).collect();
+        issues.iter().map(|issue| (issue.at.map(|at| line_and_column(&lines, at as usize)), issue)).collect();
     placed.sort_by_key(|(place, _)| *place);
     let mut printed: Vec<String> =
-        placed.iter().take(PRINTED_MAX).map(|(place, issue)| one(&lines, *place, &issue.message)).collect();
+        placed.iter().take(PRINTED_MAX).map(|(place, issue)| render_issue(&lines, *place, &issue.message)).collect();
     if issues.len() > PRINTED_MAX {
         printed.push(format!("{} more errors were truncated", issues.len() - PRINTED_MAX));
     }
@@ -39,7 +39,7 @@ pub fn render(source: &str, issues: &[Issue]) -> String {
 }
 
 /// Line and column of an offset, both counted from 0.
-fn place(lines: &[&str], mut at: usize) -> (usize, usize) {
+fn line_and_column(lines: &[&str], mut at: usize) -> (usize, usize) {
     for (number, line) in lines.iter().enumerate() {
         let length = line.chars().count();
         if at <= length {
@@ -50,7 +50,7 @@ fn place(lines: &[&str], mut at: usize) -> (usize, usize) {
     (lines.len().saturating_sub(1), at)
 }
 
-fn one(lines: &[&str], place: Option<(usize, usize)>, message: &str) -> String {
+fn render_issue(lines: &[&str], place: Option<(usize, usize)>, message: &str) -> String {
     let Some((number, column)) = place else {
         return format!("ERROR: <input>:-1:0: {message}");
     };

@@ -5,7 +5,7 @@ use crate::syntax::issues::Issue;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// An operator, bracket or keyword.
-    Sign(&'static str),
+    Symbol(&'static str),
     Float,
     Int,
     Uint,
@@ -26,7 +26,7 @@ pub struct Token {
 }
 
 /// Each symbol is listed before its prefixes.
-const SIGNS: [&str; 23] = [
+const SYMBOLS: [&str; 23] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":", "+", "*",
     "/",
 ];
@@ -38,12 +38,12 @@ struct Lexer<'a> {
 }
 
 /// Splits the text into tokens, the last of which is [`Kind::End`].
-pub fn tokens(text: &[char], issues: &mut Vec<Issue>) -> Vec<Token> {
+pub fn tokenize(text: &[char], issues: &mut Vec<Issue>) -> Vec<Token> {
     let mut lexer = Lexer { text, at: 0 };
     let mut tokens = Vec::new();
     while lexer.skip_blank() {
         let start = lexer.at;
-        match lexer.token() {
+        match lexer.scan_token() {
             Ok((kind, end)) => {
                 tokens.push(Token { kind, start, end });
                 lexer.at = end;
@@ -66,26 +66,26 @@ impl Lexer<'_> {
         self.text.get(at).copied().unwrap_or('\0')
     }
 
-    fn run(&self, from: usize, accept: impl Fn(char) -> bool) -> usize {
+    fn scan_while(&self, from: usize, accept: impl Fn(char) -> bool) -> usize {
         from + self.text.get(from..).unwrap_or(&[]).iter().take_while(|c| accept(**c)).count()
     }
 
     /// Moves to the next token; false at the end.
     fn skip_blank(&mut self) -> bool {
         loop {
-            self.at = self.run(self.at, |c| matches!(c, ' ' | '\t' | '\r' | '\n' | '\u{c}'));
+            self.at = self.scan_while(self.at, |c| matches!(c, ' ' | '\t' | '\r' | '\n' | '\u{c}'));
             if self.peek(self.at) != '/' || self.peek(self.at + 1) != '/' {
                 return self.at < self.text.len();
             }
-            self.at = self.run(self.at, |c| c != '\n');
+            self.at = self.scan_while(self.at, |c| c != '\n');
         }
     }
 
     /// Returns the kind and end of the next token, or the offset of the offending character.
-    fn token(&self) -> Result<(Kind, usize), usize> {
+    fn scan_token(&self) -> Result<(Kind, usize), usize> {
         let (first, next) = (self.peek(self.at), self.peek(self.at + 1));
         if first.is_ascii_digit() || (first == '.' && next.is_ascii_digit()) {
-            return Ok(self.number());
+            return Ok(self.scan_number());
         }
         let (bytes, quoted) = match first {
             'b' | 'B' => (true, self.at + 1),
@@ -93,7 +93,7 @@ impl Lexer<'_> {
         };
         let raw = matches!(self.peek(quoted), 'r' | 'R');
         let string = if matches!(self.peek(quoted + usize::from(raw)), '"' | '\'') {
-            Some(self.string(quoted + usize::from(raw), raw))
+            Some(self.scan_string(quoted + usize::from(raw), raw))
         } else {
             None
         };
@@ -103,36 +103,37 @@ impl Lexer<'_> {
             _ => {}
         }
         if first.is_ascii_alphabetic() || first == '_' {
-            let end = self.run(self.at, |c| c.is_ascii_alphanumeric() || c == '_');
+            let end = self.scan_while(self.at, |c| c.is_ascii_alphanumeric() || c == '_');
             let word: String = self.text[self.at..end].iter().collect();
             let keyword = KEYWORDS.iter().find(|k| **k == word);
-            return Ok((keyword.map_or(Kind::Ident, |k| Kind::Sign(k)), end));
+            return Ok((keyword.map_or(Kind::Ident, |k| Kind::Symbol(k)), end));
         }
         if first == '`' {
-            let end = self.run(self.at + 1, |c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '/' | ' '));
+            let end =
+                self.scan_while(self.at + 1, |c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '/' | ' '));
             return if end > self.at + 1 && self.peek(end) == '`' { Ok((Kind::Escaped, end + 1)) } else { Err(end) };
         }
         if first == '%' {
-            return Ok((Kind::Sign("%"), self.at + 1));
+            return Ok((Kind::Symbol("%"), self.at + 1));
         }
-        let sign = SIGNS.iter().find(|sign| {
+        let sign = SYMBOLS.iter().find(|sign| {
             sign.chars().enumerate().all(|(i, c)| self.peek(self.at + i) == c && self.at + i < self.text.len())
         });
         match sign {
-            Some(sign) => Ok((Kind::Sign(sign), self.at + sign.len())),
+            Some(sign) => Ok((Kind::Symbol(sign), self.at + sign.len())),
             // One half of `==`, `&&` or `||`.
             None => Err(self.at + usize::from(matches!(first, '=' | '&' | '|'))),
         }
     }
 
-    fn number(&self) -> (Kind, usize) {
-        let digits = |from| self.run(from, |c| c.is_ascii_digit());
+    fn scan_number(&self) -> (Kind, usize) {
+        let digits = |from| self.scan_while(from, |c| c.is_ascii_digit());
         let suffixed = |end| match self.peek(end) {
             'u' | 'U' => (Kind::Uint, end + 1),
             _ => (Kind::Int, end),
         };
         if self.peek(self.at) == '0' && self.peek(self.at + 1) == 'x' {
-            let end = self.run(self.at + 2, |c| c.is_ascii_hexdigit());
+            let end = self.scan_while(self.at + 2, |c| c.is_ascii_hexdigit());
             if end > self.at + 2 {
                 return suffixed(end);
             }
@@ -153,7 +154,7 @@ impl Lexer<'_> {
     }
 
     /// Returns the end of the string whose opening quote is at `from`, or the offset of the error.
-    fn string(&self, from: usize, raw: bool) -> Result<usize, usize> {
+    fn scan_string(&self, from: usize, raw: bool) -> Result<usize, usize> {
         let quote = self.peek(from);
         let triple = |at| (0..3).all(|i| self.peek(at + i) == quote);
         if triple(from) {
@@ -162,7 +163,7 @@ impl Lexer<'_> {
                 if triple(at) {
                     return Ok(at + 3);
                 }
-                match self.step(at, raw) {
+                match self.skip_string_char(at, raw) {
                     Ok(next) => at = next,
                     Err(_) => break,
                 }
@@ -175,19 +176,19 @@ impl Lexer<'_> {
             match self.peek(at) {
                 c if c == quote => return Ok(at + 1),
                 '\n' | '\r' => return Err(at),
-                _ => at = self.step(at, raw)?,
+                _ => at = self.skip_string_char(at, raw)?,
             }
         }
         Err(at)
     }
 
     /// Skips one character or escape sequence of a string.
-    fn step(&self, at: usize, raw: bool) -> Result<usize, usize> {
+    fn skip_string_char(&self, at: usize, raw: bool) -> Result<usize, usize> {
         if raw || self.peek(at) != '\\' {
             return Ok(at + 1);
         }
         let expect = |from: usize, n: usize, accept: fn(char) -> bool| {
-            let end = self.run(from, accept).min(from + n);
+            let end = self.scan_while(from, accept).min(from + n);
             if end == from + n { Ok(end) } else { Err(end) }
         };
         match self.peek(at + 1) {
@@ -208,7 +209,7 @@ mod tests {
     fn read(text: &str) -> (Vec<String>, Vec<String>) {
         let text: Vec<char> = text.chars().collect();
         let mut issues = Vec::new();
-        let tokens = tokens(&text, &mut issues);
+        let tokens = tokenize(&text, &mut issues);
         let shown = tokens.iter().map(|t| text[t.start..t.end].iter().collect()).collect();
         (shown, issues.into_iter().map(|i| i.message).collect())
     }

@@ -8,46 +8,48 @@ use knarr_value::Str;
 /// macro's opening parenthesis.
 pub fn expand(ast: &mut Ast, at: u32, function: &str, target: Option<Id>, args: &[Id]) -> Option<Result<Id, Issue>> {
     let Some(target) = target else {
-        return (function == "has" && args.len() == 1).then(|| has(ast, at, args[0]));
+        return (function == "has" && args.len() == 1).then(|| expand_has(ast, at, args[0]));
     };
     let expanded = match (function, args.len()) {
-        ("optMap" | "optFlatMap", 2) => optional(ast, at, function, target, args[0], args[1]),
+        ("optMap" | "optFlatMap", 2) => expand_optional(ast, at, function, target, args[0], args[1]),
         ("all" | "exists" | "exists_one" | "map" | "filter", 2) | ("map", 3) => {
-            single(ast, at, function, target, args[0], args)
+            expand_one_variable(ast, at, function, target, args[0], args)
         }
         ("all" | "exists" | "exists_one" | "existsOne", 3)
-        | ("transformList" | "transformMap" | "transformMapEntry", 3 | 4) => double(ast, at, function, target, args),
+        | ("transformList" | "transformMap" | "transformMapEntry", 3 | 4) => {
+            expand_two_variables(ast, at, function, target, args)
+        }
         _ => return None,
     };
     Some(expanded)
 }
 
-fn has(ast: &mut Ast, at: u32, arg: Id) -> Result<Id, Issue> {
+fn expand_has(ast: &mut Ast, at: u32, arg: Id) -> Result<Id, Issue> {
     match ast.node(arg).clone() {
         Node::Select { operand, field, .. } => Ok(ast.add(at, Node::Select { operand, field, test: true })),
-        _ => Err(Issue::new(ast.at(arg), "invalid argument to has() macro")),
+        _ => Err(Issue::new(ast.offset(arg), "invalid argument to expand_has() macro")),
     }
 }
 
 /// The name of a variable that the macro declares.
-fn variable(ast: &Ast, arg: Id, otherwise: &str) -> Result<Str, Issue> {
+fn variable_name(ast: &Ast, arg: Id, otherwise: &str) -> Result<Str, Issue> {
     match ast.node(arg) {
         Node::Ident(name) if name == "__result__" => {
-            Err(Issue::new(ast.at(arg), "iteration variable overwrites accumulator variable"))
+            Err(Issue::new(ast.offset(arg), "iteration variable overwrites accumulator variable"))
         }
         Node::Ident(name) => Ok(name.clone()),
-        _ => Err(Issue::new(ast.at(arg), otherwise)),
+        _ => Err(Issue::new(ast.offset(arg), otherwise)),
     }
 }
 
 /// Macros with one variable: the element, or the key of a map.
-fn single(ast: &mut Ast, at: u32, function: &str, range: Id, first: Id, args: &[Id]) -> Result<Id, Issue> {
+fn expand_one_variable(ast: &mut Ast, at: u32, function: &str, range: Id, first: Id, args: &[Id]) -> Result<Id, Issue> {
     let otherwise = if matches!(function, "map" | "filter") {
         "argument is not an identifier"
     } else {
         "argument must be a simple name"
     };
-    let name = variable(ast, first, otherwise)?;
+    let name = variable_name(ast, first, otherwise)?;
     let form = match function {
         "all" => Form::All(args[1]),
         "exists" => Form::Exists(args[1]),
@@ -56,15 +58,15 @@ fn single(ast: &mut Ast, at: u32, function: &str, range: Id, first: Id, args: &[
         "filter" => Form::List { filter: Some(args[1]), value: first },
         _ => Form::ExistsOne(args[1]),
     };
-    Ok(fold(ast, at, range, name, None, form))
+    Ok(build_fold(ast, at, range, name, None, form))
 }
 
 /// Macros with two variables: index and element, or key and value.
-fn double(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Result<Id, Issue> {
-    let first = variable(ast, args[0], "argument must be a simple name")?;
-    let second = variable(ast, args[1], "argument must be a simple name")?;
+fn expand_two_variables(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Result<Id, Issue> {
+    let first = variable_name(ast, args[0], "argument must be a simple name")?;
+    let second = variable_name(ast, args[1], "argument must be a simple name")?;
     if first == second {
-        return Err(Issue::new(ast.at(args[1]), format!("duplicate variable name: {first}")));
+        return Err(Issue::new(ast.offset(args[1]), format!("duplicate variable name: {first}")));
     }
     let (filter, value) = if let [_, _, filter, value] = args { (Some(*filter), *value) } else { (None, args[2]) };
     let form = match function {
@@ -75,11 +77,11 @@ fn double(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Res
         "transformMapEntry" => Form::Entries { filter, value },
         _ => Form::ExistsOne(value),
     };
-    Ok(fold(ast, at, range, first, Some(second), form))
+    Ok(build_fold(ast, at, range, first, Some(second), form))
 }
 
 /// Builds the comprehension ([`Fold`]) of a macro.
-fn fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form: Form) -> Id {
+fn build_fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form: Form) -> Id {
     let accumulator = |ast: &mut Ast| ast.add(at, Node::Ident(ACCUMULATOR.into()));
     let literal = |ast: &mut Ast, value: Literal| ast.add(at, Node::Literal(value));
     let (init, condition, step) = match form {
@@ -111,7 +113,7 @@ fn fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form
             let so_far = accumulator(ast);
             let one = ast.add(at, Node::List(vec![Element { value, optional: false }]));
             let step = ast.call(at, "_+_", &[so_far, one]);
-            (init, condition, filtered(ast, at, filter, step))
+            (init, condition, apply_filter(ast, at, filter, step))
         }
         Form::Map { filter, value } | Form::Entries { filter, value } => {
             let init = ast.add(at, Node::Map(Vec::new()));
@@ -122,7 +124,7 @@ fn fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form
             }
             args.push(value);
             let step = ast.call(at, "cel.@mapInsert", &args);
-            (init, condition, filtered(ast, at, filter, step))
+            (init, condition, apply_filter(ast, at, filter, step))
         }
         Form::Bind { .. } => unreachable!("a binding is no loop"),
     };
@@ -135,7 +137,7 @@ fn fold(ast: &mut Ast, at: u32, range: Id, first: Str, second: Option<Str>, form
     ast.add(at, Node::Fold(Box::new(Fold { range, first, second, accumulator, init, condition, step, result, form })))
 }
 
-fn filtered(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
+fn apply_filter(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
     let Some(filter) = filter else { return step };
     let so_far = ast.add(at, Node::Ident(ACCUMULATOR.into()));
     ast.call(at, "_?_:_", &[filter, step, so_far])
@@ -143,10 +145,10 @@ fn filtered(ast: &mut Ast, at: u32, filter: Option<Id>, step: Id) -> Id {
 
 /// `target.optMap(x, body)` is `target.hasValue() ? optional.of(body with x = target.value()) : optional.none()`.
 /// optFlatMap's body is an optional already.
-fn optional(ast: &mut Ast, at: u32, function: &str, target: Id, name: Id, body: Id) -> Result<Id, Issue> {
+fn expand_optional(ast: &mut Ast, at: u32, function: &str, target: Id, name: Id, body: Id) -> Result<Id, Issue> {
     let Node::Ident(variable) = ast.node(name).clone() else {
         let message = format!("{function}() variable name must be a simple identifier");
-        return Err(Issue::new(ast.at(name), message));
+        return Err(Issue::new(ast.offset(name), message));
     };
     let used = ast.mentions_between(&variable, name, body);
     let mut member =

@@ -33,7 +33,7 @@ pub(crate) const RESERVED: [&str; 17] = [
     "while",
 ];
 /// The tokens that can start an expression, as error messages list them.
-const BEGINNINGS: &str = "'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
+const START_TOKENS: &str = "'true', 'false', 'null', NUM_FLOAT, NUM_INT, NUM_UINT, STRING, BYTES, IDENTIFIER}";
 
 /// The recursive grammar rules, whose depths are counted separately.
 #[derive(Clone, Copy)]
@@ -45,8 +45,8 @@ enum Rule {
 }
 
 /// A fatal parse error, for which an issue has been recorded.
-struct Stop;
-type Parsed = Result<Id, Stop>;
+struct Abort;
+type ParseResult = Result<Id, Abort>;
 
 struct Parser<'a> {
     text: &'a [char],
@@ -58,7 +58,7 @@ struct Parser<'a> {
     /// Brackets that are not closed yet.
     open: usize,
     /// Set from a syntax error until the next matched token. Follow-up errors are suppressed meanwhile.
-    lost: bool,
+    recovering: bool,
 }
 
 /// Returns the tree and its root, or None after adding to `issues`.
@@ -70,13 +70,13 @@ pub fn parse(source: &str, issues: &mut Vec<Issue>) -> Option<(Ast, Id)> {
         issues.push(Issue { at: None, message });
         return None;
     }
-    let tokens = lexer::tokens(&text, issues);
+    let tokens = lexer::tokenize(&text, issues);
     let mut parser =
-        Parser { text: &text, tokens, next: 0, ast: Ast::default(), issues, depth: [0; 4], open: 0, lost: false };
-    let root = parser.expr();
+        Parser { text: &text, tokens, next: 0, ast: Ast::default(), issues, depth: [0; 4], open: 0, recovering: false };
+    let root = parser.parse_expr();
     if root.is_ok() && parser.peek() != Kind::End {
         let what = if parser.peek_after(1) == Kind::End { "extraneous" } else { "mismatched" };
-        parser.syntax(&format!("{what} input '{}' expecting <EOF>", parser.shown()));
+        parser.syntax_error(&format!("{what} input '{}' expecting <EOF>", parser.token_text()));
     }
     let ast = parser.ast;
     root.ok().filter(|root| issues.is_empty() && ast.check_height(*root, issues)).map(|root| (ast, root))
@@ -95,17 +95,17 @@ impl Parser<'_> {
         self.tokens.get(self.next + n).map_or(Kind::End, |t| t.kind)
     }
 
-    fn is(&self, sign: &str) -> bool {
-        matches!(self.peek(), Kind::Sign(s) if s == sign)
+    fn is_at(&self, sign: &str) -> bool {
+        matches!(self.peek(), Kind::Symbol(s) if s == sign)
     }
 
     fn advance(&mut self) -> Token {
         let token = self.token();
         self.next = (self.next + 1).min(self.tokens.len() - 1);
-        self.lost = false;
+        self.recovering = false;
         match token.kind {
-            Kind::Sign("(" | "[" | "{") => self.open += 1,
-            Kind::Sign(")" | "]" | "}") => self.open = self.open.saturating_sub(1),
+            Kind::Symbol("(" | "[" | "{") => self.open += 1,
+            Kind::Symbol(")" | "]" | "}") => self.open = self.open.saturating_sub(1),
             _ => {}
         }
         token
@@ -113,35 +113,35 @@ impl Parser<'_> {
 
     /// Consumes the symbol if it is next.
     fn take(&mut self, sign: &str) -> Option<u32> {
-        self.is(sign).then(|| self.advance().start as u32)
+        self.is_at(sign).then(|| self.advance().start as u32)
     }
 
     fn text(&self, token: Token) -> String {
         self.text[token.start..token.end].iter().collect()
     }
 
-    fn issue(&mut self, at: u32, message: impl Into<String>) {
+    fn report(&mut self, at: u32, message: impl Into<String>) {
         self.issues.push(Issue::new(at, message));
     }
 
     /// Reports an error and returns a placeholder node.
-    fn wrong(&mut self, at: u32, message: impl Into<String>) -> Id {
-        self.issue(at, message);
-        self.ast.add(at, Node::Wrong)
+    fn error_node(&mut self, at: u32, message: impl Into<String>) -> Id {
+        self.report(at, message);
+        self.ast.add(at, Node::Invalid)
     }
 
-    fn enter(&mut self, rule: Rule) -> Result<(), Stop> {
+    fn enter(&mut self, rule: Rule) -> Result<(), Abort> {
         self.depth[rule as usize] += 1;
         if self.depth[rule as usize] > DEPTH_MAX {
             let message = format!("expression recursion limit exceeded: {DEPTH_MAX}");
             self.issues.push(Issue { at: None, message });
-            return Err(Stop);
+            return Err(Abort);
         }
         Ok(())
     }
 
     /// Parses a recursive rule and then restores its depth.
-    fn nested(&mut self, rule: Rule, parse: impl FnOnce(&mut Self) -> Parsed) -> Parsed {
+    fn parse_nested(&mut self, rule: Rule, parse: impl FnOnce(&mut Self) -> ParseResult) -> ParseResult {
         let before = self.depth[rule as usize];
         self.enter(rule)?;
         let parsed = parse(self)?;
@@ -150,23 +150,28 @@ impl Parser<'_> {
     }
 
     /// `a || b ? c : d`
-    fn expr(&mut self) -> Parsed {
-        self.nested(Rule::Expr, |p| {
-            let condition = p.or()?;
+    fn parse_expr(&mut self) -> ParseResult {
+        self.parse_nested(Rule::Expr, |p| {
+            let condition = p.parse_or()?;
             let Some(at) = p.take("?") else { return Ok(condition) };
-            let yes = p.or()?;
+            let yes = p.parse_or()?;
             p.expect(":")?;
-            let no = p.expr()?;
+            let no = p.parse_expr()?;
             Ok(p.ast.call(at, "_?_:_", &[condition, yes, no]))
         })
     }
 
-    fn or(&mut self) -> Parsed {
-        self.logic("||", "_||_", |p| p.logic("&&", "_&&_", Self::relation))
+    fn parse_or(&mut self) -> ParseResult {
+        self.parse_logical("||", "_||_", |p| p.parse_logical("&&", "_&&_", Self::parse_relation))
     }
 
     /// A chain of the same logical operator is one call.
-    fn logic(&mut self, sign: &str, function: &str, mut term: impl FnMut(&mut Self) -> Parsed) -> Parsed {
+    fn parse_logical(
+        &mut self,
+        sign: &str,
+        function: &str,
+        mut term: impl FnMut(&mut Self) -> ParseResult,
+    ) -> ParseResult {
         let first = term(self)?;
         let mut terms = vec![first];
         let mut place = None;
@@ -177,9 +182,14 @@ impl Parser<'_> {
         Ok(place.map_or(first, |at| self.ast.call(at, function, &terms)))
     }
 
-    fn binary(&mut self, rule: Rule, signs: &[&'static str], mut term: impl FnMut(&mut Self) -> Parsed) -> Parsed {
+    fn parse_binary(
+        &mut self,
+        rule: Rule,
+        signs: &[&'static str],
+        mut term: impl FnMut(&mut Self) -> ParseResult,
+    ) -> ParseResult {
         let mut left = term(self)?;
-        while let Kind::Sign(sign) = self.peek()
+        while let Kind::Symbol(sign) = self.peek()
             && signs.contains(&sign)
         {
             self.enter(rule)?;
@@ -191,21 +201,21 @@ impl Parser<'_> {
         Ok(left)
     }
 
-    fn relation(&mut self) -> Parsed {
+    fn parse_relation(&mut self) -> ParseResult {
         const SIGNS: [&str; 7] = ["<", "<=", ">=", ">", "==", "!=", "in"];
-        self.nested(Rule::Relation, |p| p.binary(Rule::Relation, &SIGNS, Self::calc))
+        self.parse_nested(Rule::Relation, |p| p.parse_binary(Rule::Relation, &SIGNS, Self::parse_arithmetic))
     }
 
-    fn calc(&mut self) -> Parsed {
-        self.nested(Rule::Calc, |p| {
-            p.binary(Rule::Calc, &["+", "-"], |p| p.binary(Rule::Calc, &["*", "/", "%"], Self::unary))
+    fn parse_arithmetic(&mut self) -> ParseResult {
+        self.parse_nested(Rule::Calc, |p| {
+            p.parse_binary(Rule::Calc, &["+", "-"], |p| p.parse_binary(Rule::Calc, &["*", "/", "%"], Self::parse_unary))
         })
     }
 
     /// `!a`, `-a`. A minus before a number belongs to the number.
-    fn unary(&mut self) -> Parsed {
+    fn parse_unary(&mut self) -> ParseResult {
         for (sign, function) in [("!", "!_"), ("-", "-_")] {
-            if !self.is(sign) || self.at_number() {
+            if !self.is_at(sign) || self.at_number() {
                 continue;
             }
             let at = self.token().start as u32;
@@ -213,42 +223,42 @@ impl Parser<'_> {
             while self.take(sign).is_some() {
                 count += 1;
             }
-            if !begins(self.peek()) {
-                let shown = if self.peek() == Kind::End { String::new() } else { self.shown() };
+            if !starts_expression(self.peek()) {
+                let shown = if self.peek() == Kind::End { String::new() } else { self.token_text() };
                 match sign {
-                    "!" => return self.nothing_to_negate(),
-                    _ => self.syntax(&format!("no viable alternative at input '-{shown}'")),
+                    "!" => return self.recover_negation(),
+                    _ => self.syntax_error(&format!("no viable alternative at input '-{shown}'")),
                 }
-                self.lost = false;
+                self.recovering = false;
             }
-            let operand = self.member()?;
+            let operand = self.parse_member()?;
             return Ok(if count % 2 == 0 { operand } else { self.ast.call(at, function, &[operand]) });
         }
-        self.member()
+        self.parse_member()
     }
 
     /// After `!`, ANTLR reports any token that cannot start an expression as extraneous.
-    fn nothing_to_negate(&mut self) -> Parsed {
-        self.syntax(&format!(
-            "extraneous input '{}' expecting {{'[', '{{', '(', '.', '-', '!', {BEGINNINGS}",
-            self.shown()
+    fn recover_negation(&mut self) -> ParseResult {
+        self.syntax_error(&format!(
+            "extraneous input '{}' expecting {{'[', '{{', '(', '.', '-', '!', {START_TOKENS}",
+            self.token_text()
         ));
         Ok(self.skip())
     }
 
     fn at_number(&self) -> bool {
-        self.is("-") && matches!(self.peek_after(1), Kind::Int | Kind::Float)
+        self.is_at("-") && matches!(self.peek_after(1), Kind::Int | Kind::Float)
     }
 
-    fn member(&mut self) -> Parsed {
-        self.nested(Rule::Member, |p| {
-            let mut operand = p.primary()?;
+    fn parse_member(&mut self) -> ParseResult {
+        self.parse_nested(Rule::Member, |p| {
+            let mut operand = p.parse_primary()?;
             loop {
                 if let Some(at) = p.take(".") {
-                    operand = p.field(at, operand)?;
+                    operand = p.parse_field(at, operand)?;
                 } else if let Some(at) = p.take("[") {
                     let function = if p.take("?").is_some() { "_[?_]" } else { "_[_]" };
-                    let index = if begins(p.peek()) { p.expr()? } else { p.no_expression(true)? };
+                    let index = if starts_expression(p.peek()) { p.parse_expr()? } else { p.recover_expression(true)? };
                     p.expect("]")?;
                     operand = p.call_or_macro(at, function, None, vec![operand, index]);
                 } else {
@@ -260,38 +270,38 @@ impl Parser<'_> {
     }
 
     /// `.name`, `.?name` or `.name(args)`.
-    fn field(&mut self, at: u32, operand: Id) -> Parsed {
+    fn parse_field(&mut self, at: u32, operand: Id) -> ParseResult {
         let optional = self.take("?").is_some();
         let token = self.token();
         if !matches!(token.kind, Kind::Ident | Kind::Escaped) {
-            let shown = if token.kind == Kind::End { String::new() } else { self.shown() };
-            self.syntax(&format!("no viable alternative at input '.{shown}'"));
+            let shown = if token.kind == Kind::End { String::new() } else { self.token_text() };
+            self.syntax_error(&format!("no viable alternative at input '.{shown}'"));
             return Ok(self.skip());
         }
         self.advance();
         let name = self.text(token);
         if token.kind == Kind::Escaped {
-            return Ok(self.wrong(token.start as u32, "unsupported syntax: '`'"));
+            return Ok(self.error_node(token.start as u32, "unsupported syntax: '`'"));
         }
         if optional {
             let field = self.ast.add(token.start as u32, Node::Literal(Literal::Str(name.into())));
             return Ok(self.ast.call(at, "_?._", &[operand, field]));
         }
         if let Some(open) = self.take("(") {
-            let args = self.args()?;
+            let args = self.parse_args()?;
             return Ok(self.call_or_macro(open, &name, Some(operand), args));
         }
         Ok(self.ast.add(at, Node::Select { operand, field: name.into(), test: false }))
     }
 
     /// The arguments after an opening parenthesis.
-    fn args(&mut self) -> Result<Vec<Id>, Stop> {
+    fn parse_args(&mut self) -> Result<Vec<Id>, Abort> {
         let mut args = Vec::new();
         if self.take(")").is_some() {
             return Ok(args);
         }
         loop {
-            args.push(self.expr()?);
+            args.push(self.parse_expr()?);
             if self.take(",").is_none() {
                 self.expect(")")?;
                 return Ok(args);
@@ -304,58 +314,58 @@ impl Parser<'_> {
             Some(Ok(id)) => id,
             Some(Err(issue)) => {
                 self.issues.push(issue);
-                self.ast.add(at, Node::Wrong)
+                self.ast.add(at, Node::Invalid)
             }
             None => self.ast.add(at, Node::Call { function: function.into(), target, args }),
         }
     }
 
-    fn primary(&mut self) -> Parsed {
+    fn parse_primary(&mut self) -> ParseResult {
         let token = self.token();
         let at = token.start as u32;
         match token.kind {
-            Kind::Ident => self.named(at, ""),
-            Kind::Sign(".") if self.peek_after(1) == Kind::Ident => {
+            Kind::Ident => self.parse_name(at, ""),
+            Kind::Symbol(".") if self.peek_after(1) == Kind::Ident => {
                 self.advance();
-                self.named(at, ".")
+                self.parse_name(at, ".")
             }
-            Kind::Sign("(") => {
+            Kind::Symbol("(") => {
                 self.advance();
-                let inner = self.expr()?;
+                let inner = self.parse_expr()?;
                 self.expect(")")?;
                 Ok(inner)
             }
-            Kind::Sign("[") => {
+            Kind::Symbol("[") => {
                 self.advance();
                 let mut elements = Vec::new();
-                self.items("]", |p| {
+                self.parse_items("]", |p| {
                     let optional = p.take("?").is_some();
-                    elements.push(Element { value: p.expr()?, optional });
+                    elements.push(Element { value: p.parse_expr()?, optional });
                     Ok(())
                 })?;
                 Ok(self.ast.add(at, Node::List(elements)))
             }
-            Kind::Sign("{") => {
+            Kind::Symbol("{") => {
                 self.advance();
                 let mut entries = Vec::new();
-                self.items("}", |p| {
+                self.parse_items("}", |p| {
                     let optional = p.take("?").is_some();
-                    let key = p.expr()?;
+                    let key = p.parse_expr()?;
                     p.expect(":")?;
-                    entries.push(Entry { key, value: p.expr()?, optional });
+                    entries.push(Entry { key, value: p.parse_expr()?, optional });
                     Ok(())
                 })?;
                 Ok(self.ast.add(at, Node::Map(entries)))
             }
-            _ => self.literal(at),
+            _ => self.parse_literal(at),
         }
     }
 
     /// Parses elements up to the closing bracket. A trailing comma is allowed.
-    fn items(&mut self, close: &str, mut item: impl FnMut(&mut Self) -> Result<(), Stop>) -> Result<(), Stop> {
-        if !self.is(close) && !self.is(",") {
+    fn parse_items(&mut self, close: &str, mut item: impl FnMut(&mut Self) -> Result<(), Abort>) -> Result<(), Abort> {
+        if !self.is_at(close) && !self.is_at(",") {
             item(self)?;
-            while self.is(",") && self.peek_after(1) != self.closing(close) {
+            while self.is_at(",") && self.peek_after(1) != self.closing_token(close) {
                 self.advance();
                 item(self)?;
             }
@@ -364,105 +374,105 @@ impl Parser<'_> {
         if self.take(close).is_some() {
             return Ok(());
         }
-        let what = if self.peek_after(1) == self.closing(close) { "extraneous" } else { "mismatched" };
-        self.syntax(&format!("{what} input '{}' expecting {{'{close}', ','}}", self.shown()));
-        Err(Stop)
+        let what = if self.peek_after(1) == self.closing_token(close) { "extraneous" } else { "mismatched" };
+        self.syntax_error(&format!("{what} input '{}' expecting {{'{close}', ','}}", self.token_text()));
+        Err(Abort)
     }
 
-    fn closing(&self, close: &str) -> Kind {
-        Kind::Sign(if close == "]" { "]" } else { "}" })
+    fn closing_token(&self, close: &str) -> Kind {
+        Kind::Symbol(if close == "]" { "]" } else { "}" })
     }
 
     /// A variable, a call, or a message: `a`, `a(b)`, `a.b{c: d}`.
-    fn named(&mut self, at: u32, dot: &str) -> Parsed {
+    fn parse_name(&mut self, at: u32, dot: &str) -> ParseResult {
         let mut after = 1;
-        while self.peek_after(after) == Kind::Sign(".") && self.peek_after(after + 1) == Kind::Ident {
+        while self.peek_after(after) == Kind::Symbol(".") && self.peek_after(after + 1) == Kind::Ident {
             after += 2;
         }
-        if self.peek_after(after) == Kind::Sign("{") {
-            return self.message(dot);
+        if self.peek_after(after) == Kind::Symbol("{") {
+            return self.parse_message(dot);
         }
         let token = self.advance();
         let name = self.text(token);
         if RESERVED.contains(&name.as_str()) {
             // Errors in the arguments of such a call are not reported.
             if self.take("(").is_some() {
-                self.args()?;
+                self.parse_args()?;
             }
-            return Ok(self.wrong(at, format!("reserved identifier: {name}")));
+            return Ok(self.error_node(at, format!("reserved identifier: {name}")));
         }
         let name = format!("{dot}{name}");
         if let Some(open) = self.take("(") {
-            let args = self.args()?;
+            let args = self.parse_args()?;
             return Ok(self.call_or_macro(open, &name, None, args));
         }
         Ok(self.ast.add(token.start as u32, Node::Ident(name.into())))
     }
 
-    fn message(&mut self, dot: &str) -> Parsed {
+    fn parse_message(&mut self, dot: &str) -> ParseResult {
         let mut name = dot.to_owned();
-        while !self.is("{") {
+        while !self.is_at("{") {
             let token = self.advance();
             name.push_str(&self.text(token));
         }
         let at = self.advance().start as u32;
-        self.items("}", |p| {
+        self.parse_items("}", |p| {
             p.take("?");
             if !matches!(p.peek(), Kind::Ident | Kind::Escaped) {
-                p.syntax(&format!(
+                p.syntax_error(&format!(
                     "mismatched input '{}' expecting {{'}}', ',', '?', IDENTIFIER, ESC_IDENTIFIER}}",
-                    p.shown()
+                    p.token_text()
                 ));
-                return Err(Stop);
+                return Err(Abort);
             }
             p.advance();
             p.expect(":")?;
-            p.expr().map(|_| ())
+            p.parse_expr().map(|_| ())
         })?;
         Ok(self.ast.add(at, Node::Message(name.into())))
     }
 
-    fn literal(&mut self, at: u32) -> Parsed {
+    fn parse_literal(&mut self, at: u32) -> ParseResult {
         let negative = self.at_number() && self.take("-").is_some();
         let token = self.token();
         let sign = if negative { "-" } else { "" };
         let text = self.text(token);
         let literal = match token.kind {
-            Kind::Int => integer(&text, |digits, radix| i64::from_str_radix(&format!("{sign}{digits}"), radix))
+            Kind::Int => parse_integer(&text, |digits, radix| i64::from_str_radix(&format!("{sign}{digits}"), radix))
                 .map(Literal::Int)
                 .ok_or("invalid int literal"),
-            Kind::Uint => {
-                integer(&text[..text.len() - 1], u64::from_str_radix).map(Literal::Uint).ok_or("invalid uint literal")
-            }
+            Kind::Uint => parse_integer(&text[..text.len() - 1], u64::from_str_radix)
+                .map(Literal::Uint)
+                .ok_or("invalid uint literal"),
             Kind::Float => {
                 let value: Option<f64> = format!("{sign}{text}").parse().ok();
                 value.filter(|v| v.is_finite()).map(Literal::Double).ok_or("invalid double literal")
             }
             Kind::Str => unquote::string(&text).map(|s| Literal::Str(s.into())),
             Kind::Bytes => unquote::bytes(&text[1..]).map(Literal::Bytes),
-            Kind::Sign("true") => Ok(Literal::Bool(true)),
-            Kind::Sign("false") => Ok(Literal::Bool(false)),
-            Kind::Sign("null") => Ok(Literal::Null),
-            _ => return self.no_expression(false),
+            Kind::Symbol("true") => Ok(Literal::Bool(true)),
+            Kind::Symbol("false") => Ok(Literal::Bool(false)),
+            Kind::Symbol("null") => Ok(Literal::Null),
+            _ => return self.recover_expression(false),
         };
         self.advance();
         Ok(match literal {
             Ok(literal) => self.ast.add(at, Node::Literal(literal)),
-            Err(message) => self.wrong(at, message),
+            Err(message) => self.error_node(at, message),
         })
     }
 }
 
 /// Whether an expression may begin with the token.
-fn begins(kind: Kind) -> bool {
+fn starts_expression(kind: Kind) -> bool {
     match kind {
-        Kind::Sign(s) => ["[", "{", "(", ".", "-", "!", "true", "false", "null"].contains(&s),
+        Kind::Symbol(s) => ["[", "{", "(", ".", "-", "!", "true", "false", "null"].contains(&s),
         Kind::Escaped | Kind::End => false,
         _ => true,
     }
 }
 
-fn integer<T, E>(text: &str, parse: impl Fn(&str, u32) -> Result<T, E>) -> Option<T> {
+fn parse_integer<T, E>(text: &str, parse: impl Fn(&str, u32) -> Result<T, E>) -> Option<T> {
     match text.strip_prefix("0x") {
         Some(hex) => parse(hex, 16).ok(),
         None => parse(text, 10).ok(),

@@ -23,7 +23,7 @@ fn unquote(literal: &str, bytes: bool) -> Result<Vec<u8>> {
     let mut rest = inner.chars();
     while let Some(c) = rest.next() {
         if c == '\\' {
-            escape(&mut rest, bytes, &mut out)?;
+            read_escape(&mut rest, bytes, &mut out)?;
         } else {
             push(&mut out, c);
         }
@@ -35,11 +35,11 @@ fn push(out: &mut Vec<u8>, c: char) {
     out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
 }
 
-fn escape(rest: &mut std::str::Chars<'_>, bytes: bool, out: &mut Vec<u8>) -> Result<()> {
-    const WRONG: &str = "unable to unescape string";
-    let kind = rest.next().ok_or(WRONG)?;
+fn read_escape(rest: &mut std::str::Chars<'_>, bytes: bool, out: &mut Vec<u8>) -> Result<()> {
+    const UNESCAPE_ERROR: &str = "unable to unescape string";
+    let kind = rest.next().ok_or(UNESCAPE_ERROR)?;
     let mut number = |digits: usize, radix: u32, first: u32| {
-        (0..digits).try_fold(first, |n, _| Some(n * radix + rest.next()?.to_digit(radix)?)).ok_or(WRONG)
+        (0..digits).try_fold(first, |n, _| Some(n * radix + rest.next()?.to_digit(radix)?)).ok_or(UNESCAPE_ERROR)
     };
     let code = match kind {
         'a' => 7,
@@ -54,7 +54,7 @@ fn escape(rest: &mut std::str::Chars<'_>, bytes: bool, out: &mut Vec<u8>) -> Res
         'u' if !bytes => number(4, 16, 0)?,
         'U' if !bytes => number(8, 16, 0)?,
         '0'..='3' => number(2, 8, kind as u32 - '0' as u32)?,
-        _ => return Err(WRONG),
+        _ => return Err(UNESCAPE_ERROR),
     };
     match u8::try_from(code) {
         Ok(byte) if bytes => out.push(byte),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use knarr_base::{Instant, Revision, Rng, SeededRng};
 
-use super::{CERTAIN, Gate, Step};
+use super::{LEASE_VALIDITY, ReadLeaseStep, RevisionQueue};
 use crate::group::Group;
 
 const MASTERS: usize = 3;
@@ -28,7 +28,7 @@ enum Call {
     Register,
     /// A lease, and when the renewal was sent.
     Renew(i64, u64),
-    Settle(i64, Step),
+    Settle(i64, ReadLeaseStep),
 }
 
 #[derive(Clone, Copy)]
@@ -54,7 +54,7 @@ impl Etcd {
         Revision(self.log.len() as u64)
     }
 
-    fn end(&mut self, ended: impl Fn(usize, u64) -> bool) {
+    fn revoke_leases(&mut self, ended: impl Fn(usize, u64) -> bool) {
         let leases: Vec<i64> =
             self.leases.iter().filter(|(_, (of, end))| ended(*of, *end)).map(|(lease, _)| *lease).collect();
         for lease in leases {
@@ -67,7 +67,7 @@ impl Etcd {
     fn execute(&mut self, master: usize, call: Call, now: u64) -> Answer {
         match call {
             Call::Register => {
-                self.end(|of, _| of == master);
+                self.revoke_leases(|of, _| of == master);
                 self.granted += 1;
                 self.leases.insert(self.granted, (master, now + TTL_MS));
                 self.write(Change::Registered(master));
@@ -78,13 +78,13 @@ impl Etcd {
                 *end = now + TTL_MS;
                 return Answer::Renewed(sent);
             }
-            Call::Settle(lease, Step::Create) => {
+            Call::Settle(lease, ReadLeaseStep::Create) => {
                 if self.sole.is_none() && self.leases.contains_key(&lease) {
                     let created = self.write(Change::Created(lease));
                     self.sole = Some((lease, created));
                 }
             }
-            Call::Settle(_, Step::Delete(created)) => {
+            Call::Settle(_, ReadLeaseStep::Delete(created)) => {
                 if self.sole.take_if(|(_, of)| *of == created).is_some() {
                     self.write(Change::Deleted);
                 }
@@ -97,7 +97,7 @@ impl Etcd {
 #[derive(Default)]
 struct Master {
     group: Group,
-    gate: Gate<Change>,
+    gate: RevisionQueue<Change>,
     received: usize,
     applied: usize,
     /// The revision that must be applied before the store is open.
@@ -121,11 +121,11 @@ impl Master {
             Change::Ended(of, sole) => {
                 self.group.masters.remove(&name(of));
                 if sole {
-                    self.group.sole.owner = None;
+                    self.group.read_lease.owner = None;
                 }
             }
-            Change::Created(lease) => self.group.sole.owner = Some((lease, revision)),
-            Change::Deleted => self.group.sole.owner = None,
+            Change::Created(lease) => self.group.read_lease.owner = Some((lease, revision)),
+            Change::Deleted => self.group.read_lease.owner = None,
         }
         self.applied = revision.0 as usize;
     }
@@ -186,7 +186,7 @@ impl World {
                     master.group.lease = lease;
                     master.opens_at.get_or_insert(self.etcd.log.len());
                 }
-                Answer::Renewed(sent) => master.group.sole.until = Instant(sent * 1_000_000) + self.certain,
+                Answer::Renewed(sent) => master.group.read_lease.until = Instant(sent * 1_000_000) + self.certain,
                 Answer::NotFound => (master.group.lease, master.renew_at) = (0, 0),
                 Answer::Done => {}
             }
@@ -197,13 +197,13 @@ impl World {
             let deletes = matches!(change, Change::Deleted | Change::Ended(_, true));
             master.gate.push(Revision(master.received as u64), *change, deletes);
         }
-        while let Some((revision, change)) = master.gate.take(master.group.is_barred()) {
+        while let Some((revision, change)) = master.gate.take(master.group.has_foreign_read_lease()) {
             master.apply(revision, change);
         }
         if master.opens_at.is_some_and(|revision| master.applied >= revision) {
             self.seen = self.seen.max(master.applied);
         }
-        let step = master.group.settle(&name(me));
+        let step = master.group.next_read_lease_step(&name(me));
         let lease = master.group.lease;
         let renews = self.now >= master.renew_at;
         if renews {
@@ -237,7 +237,7 @@ impl World {
     fn step(&mut self, faults: bool) -> bool {
         self.now += self.random.below(50);
         let now = self.now;
-        self.etcd.end(|_, end| end <= now);
+        self.etcd.revoke_leases(|_, end| end <= now);
         for (_, me, start, call) in self.calls.extract_if(.., |(due, ..)| *due <= now) {
             let answer = self.etcd.execute(me, call, now);
             if self.starts[me] == start {
@@ -273,7 +273,7 @@ fn run(seed: u64, certain: Duration) -> (bool, World) {
 fn reads_from_memory_are_current() {
     let mut alone = 0;
     for seed in 0..100 {
-        let (held, mut world) = run(seed, CERTAIN);
+        let (held, mut world) = run(seed, LEASE_VALIDITY);
         assert!(held, "seed {seed}");
         alone += world.alone;
         // Without faults, all masters follow, and nobody owns the key.

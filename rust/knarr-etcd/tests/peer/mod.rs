@@ -160,7 +160,10 @@ impl Etcd {
     pub fn options(&self, name: &str, lost: &Arc<Mutex<String>>) -> Options {
         let members = (0..self.names.len()).map(|member| self.address(member)).collect();
         let lost = lost.clone();
-        Options { lost: Arc::new(move |why| *lost.lock() = why.to_owned()), ..options(&self.dir, members, name) }
+        Options {
+            on_state_lost: Arc::new(move |why| *lost.lock() = why.to_owned()),
+            ..options(&self.dir, members, name)
+        }
     }
 
     /// Opens a store as soon as etcd responds.
@@ -173,7 +176,7 @@ impl Etcd {
         loop {
             match EtcdStore::open(options.clone()) {
                 Ok(store) => return store,
-                Err(ConnectError::Unanswered { .. }) if begin.elapsed() < DEADLINE => {
+                Err(ConnectError::Unreachable { .. }) if begin.elapsed() < DEADLINE => {
                     std::thread::sleep(Duration::from_millis(50));
                 }
                 Err(error) => panic!("{error}"),

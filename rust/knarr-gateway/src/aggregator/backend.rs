@@ -24,9 +24,9 @@ use crate::wire::upload::Upload;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an unused connection is kept. Servers that are built on k8s.io/apiserver close them after 90 seconds.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Connections that are kept for one APIService.
-const KEPT_MAX: usize = 16;
+const POOLED_MAX: usize = 16;
 
 struct Connection {
     address: Address,
@@ -109,7 +109,7 @@ impl Backend {
 
     fn take(&self, address: &Address) -> Option<SendRequest<Outgoing>> {
         let mut kept = self.kept.lock();
-        kept.retain(|connection| connection.used.elapsed() < IDLE && !connection.sender.is_closed());
+        kept.retain(|connection| connection.used.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());
         let at = kept.iter().rposition(|connection| connection.address == *address && connection.sender.is_ready())?;
         Some(kept.remove(at).sender)
     }
@@ -117,7 +117,7 @@ impl Backend {
     /// The oldest connection makes room, because it is most likely a watch.
     fn keep(&self, address: Address, sender: SendRequest<Outgoing>) {
         let mut kept = self.kept.lock();
-        if kept.len() >= KEPT_MAX {
+        if kept.len() >= POOLED_MAX {
             kept.remove(0);
         }
         kept.push(Connection { address, sender, used: Instant::now() });
@@ -126,5 +126,7 @@ impl Backend {
 
 /// Whether a request may be sent again if its connection turns out to be closed.
 fn is_repeatable(request: &Request<Upload>) -> bool {
-    request.method() == Method::GET && request.body().size() == Some(0) && upgrade::wanted(request.headers()).is_none()
+    request.method() == Method::GET
+        && request.body().size() == Some(0)
+        && upgrade::requested_protocol(request.headers()).is_none()
 }

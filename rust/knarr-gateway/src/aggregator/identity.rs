@@ -7,7 +7,7 @@ use knarr_base::User;
 use knarr_machinery::Status;
 
 /// Adds the headers that name the user. Errors: 400 if one of them would arrive as another text.
-pub fn identify(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {
+pub fn add_user_headers(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {
     let mut add = |name: &str, text: &str| {
         let value = HeaderValue::from_bytes(text.as_bytes()).ok().filter(|_| text.trim_ascii() == text);
         let added =
@@ -47,7 +47,8 @@ mod tests {
 
     #[test]
     fn a_name_that_a_header_would_change_is_rejected() {
-        let send = |name: &str| identify(&mut HeaderMap::new(), &User { name: name.to_owned(), ..User::default() });
+        let send =
+            |name: &str| add_user_headers(&mut HeaderMap::new(), &User { name: name.to_owned(), ..User::default() });
         for name in [" admin", "admin\t", "a\r\nX-Remote-Group: system:masters"] {
             assert_eq!(send(name).expect_err(name).code, 400);
         }

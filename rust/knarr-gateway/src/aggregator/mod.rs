@@ -119,7 +119,7 @@ impl Aggregator {
             let user = User { name: OWN_USER.to_owned(), groups: vec![MASTERS.to_owned()], ..User::default() };
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, HeaderValue::from_str(accept).map_err(|error| error.to_string())?);
-            identity::identify(&mut headers, &user).map_err(|status| status.message)?;
+            identity::add_user_headers(&mut headers, &user).map_err(|status| status.message)?;
             let mut request =
                 Request::get(path).body(Upload::memory(Bytes::new())).map_err(|error| error.to_string())?;
             *request.headers_mut() = headers;

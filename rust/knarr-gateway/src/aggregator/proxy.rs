@@ -11,7 +11,7 @@ use knarr_base::User;
 use knarr_machinery::Status;
 
 use super::backend::Backend;
-use super::identity::identify;
+use super::identity::add_user_headers;
 use crate::conn::listen::Peer;
 use crate::gateway::Gateway;
 use crate::limits::clients::Client;
@@ -26,7 +26,7 @@ use crate::wire::upload::Upload;
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 
 /// An authorized request for an aggregated API.
-pub(crate) struct Proxied<'a> {
+pub(crate) struct ProxyRequest<'a> {
     pub parts: &'a Parts,
     pub info: &'a RequestInfo<'a>,
     /// The path as the client sent it.
@@ -43,11 +43,11 @@ impl Gateway {
     pub(crate) async fn proxy_aggregated(
         &self,
         backend: &Backend,
-        proxied: Proxied<'_>,
+        proxied: ProxyRequest<'_>,
         body: Upload,
         on_upgrade: Option<OnUpgrade>,
     ) -> Result<Reply, Status> {
-        let Proxied { parts, info, path, user, peer, client } = proxied;
+        let ProxyRequest { parts, info, path, user, peer, client } = proxied;
         // The backend could resolve such a path to one that was not authorized.
         if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
             return Ok(reply::not_found(false));
@@ -57,14 +57,14 @@ impl Gateway {
         }
         // Each request has a connection of its own until the client has read the response.
         let usage = client.map(|client| self.clients.open(client, user, 1, 0)).transpose()?;
-        let protocol = upgrade::wanted(&parts.headers);
+        let protocol = upgrade::requested_protocol(&parts.headers);
         // Encoded again, so that the server reads what was authorized. Go skips a pair with `;` or a wrong escape.
         let query = kubelet::query(&info.query.with_repeats());
         let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
         let request = Request::builder().method(&parts.method).uri(uri).body(body);
         let mut request = request.map_err(|error| Status::bad_request(error.to_string()))?;
-        *request.headers_mut() = forwarded(&parts.headers, protocol, peer.map(|peer| peer.address.ip()));
-        identify(request.headers_mut(), user)?;
+        *request.headers_mut() = forwarded_headers(&parts.headers, protocol, peer.map(|peer| peer.address.ip()));
+        add_user_headers(request.headers_mut(), user)?;
         let response = match backend.send(&self.machinery, self.aggregator.certificate.load_full(), request, true).await
         {
             Ok(response) => response,
@@ -81,7 +81,7 @@ impl Gateway {
 }
 
 /// Returns the client's headers without credentials and identity headers.
-fn forwarded(headers: &HeaderMap, protocol: Option<&str>, source: Option<IpAddr>) -> HeaderMap {
+fn forwarded_headers(headers: &HeaderMap, protocol: Option<&str>, source: Option<IpAddr>) -> HeaderMap {
     let passes = |name: &HeaderName| {
         ![AUTHORIZATION, HOST].contains(name)
             && !["x-remote-", "impersonate-"].iter().any(|prefix| name.as_str().starts_with(prefix))

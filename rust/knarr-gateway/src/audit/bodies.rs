@@ -25,7 +25,7 @@ fn with_kind(api_version: &str, kind: &str, object: Value) -> Value {
     Value::Map(fields)
 }
 
-pub(super) fn understood(types: &TypeTable, api_version: &str, kind: &str, object: &Value) -> Value {
+pub(super) fn without_unknown_fields(types: &TypeTable, api_version: &str, kind: &str, object: &Value) -> Value {
     let decoded = type_of(types, api_version, kind)
         .and_then(|id| knarr_schema::decode::decode(types, id, kind, object.clone()).ok());
     with_kind(api_version, kind, decoded.map_or_else(|| object.clone(), |decoded| decoded.value))

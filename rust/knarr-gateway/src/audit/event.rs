@@ -29,7 +29,7 @@ pub(super) struct Origin<'a> {
 }
 
 /// Appends `before`, and then a string.
-pub(super) fn field(before: &str, text: &str, out: &mut Vec<u8>) {
+pub(super) fn write_field(before: &str, text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(before.as_bytes());
     write_str(text, out);
 }
@@ -41,14 +41,14 @@ pub(super) fn close(bracket: u8, out: &mut Vec<u8>) {
 }
 
 /// A member of an object and its comma; nothing for an empty string.
-fn member(name: &str, text: &str, out: &mut Vec<u8>) {
+fn write_member(name: &str, text: &str, out: &mut Vec<u8>) {
     if !text.is_empty() {
-        field(name, text, out);
+        write_field(name, text, out);
         out.push(b',');
     }
 }
 
-fn strings(texts: &[String], out: &mut Vec<u8>) {
+fn write_strings(texts: &[String], out: &mut Vec<u8>) {
     out.push(b'[');
     for text in texts {
         write_str(text, out);
@@ -58,21 +58,21 @@ fn strings(texts: &[String], out: &mut Vec<u8>) {
     out.push(b',');
 }
 
-pub(super) fn user(user: Option<&User>, out: &mut Vec<u8>) {
+pub(super) fn write_user(user: Option<&User>, out: &mut Vec<u8>) {
     out.push(b'{');
     if let Some(user) = user {
-        member("\"username\":", &user.name, out);
-        member("\"uid\":", &user.uid, out);
+        write_member("\"username\":", &user.name, out);
+        write_member("\"uid\":", &user.uid, out);
         if !user.groups.is_empty() {
             out.extend_from_slice(b"\"groups\":");
-            strings(&user.groups, out);
+            write_strings(&user.groups, out);
         }
         if !user.extra.is_empty() {
             out.extend_from_slice(b"\"extra\":{");
             for (key, values) in &user.extra {
                 write_str(key, out);
                 out.push(b':');
-                strings(values, out);
+                write_strings(values, out);
             }
             close(b'}', out);
         }
@@ -81,7 +81,7 @@ pub(super) fn user(user: Option<&User>, out: &mut Vec<u8>) {
 }
 
 /// sourceIPs and userAgent. The last address is that of the connection; the client may have invented the others.
-pub(super) fn sender(origin: &Origin<'_>, out: &mut Vec<u8>) {
+pub(super) fn write_source(origin: &Origin<'_>, out: &mut Vec<u8>) {
     let Some(headers) = origin.headers else { return };
     if let Some(address) = origin.address {
         let mut claimed = claimed_addresses(headers);
@@ -95,10 +95,12 @@ pub(super) fn sender(origin: &Origin<'_>, out: &mut Vec<u8>) {
     }
     match headers.get(USER_AGENT).map(|agent| agent.as_bytes()).unwrap_or_default() {
         [] => {}
-        agent if agent.len() <= USER_AGENT_BYTES_MAX => field(",\"userAgent\":", &String::from_utf8_lossy(agent), out),
+        agent if agent.len() <= USER_AGENT_BYTES_MAX => {
+            write_field(",\"userAgent\":", &String::from_utf8_lossy(agent), out)
+        }
         agent => {
             let start = String::from_utf8_lossy(&agent[..USER_AGENT_BYTES_MAX]);
-            field(",\"userAgent\":", &format!("{start}...TRUNCATED"), out);
+            write_field(",\"userAgent\":", &format!("{start}...TRUNCATED"), out);
         }
     }
 }
@@ -117,7 +119,7 @@ fn claimed_addresses(headers: &HeaderMap) -> Vec<IpAddr> {
 }
 
 /// Appends `before`, and then the time with microseconds.
-pub(super) fn time(before: &str, time: WallTime, out: &mut Vec<u8>) {
+pub(super) fn write_time(before: &str, time: WallTime, out: &mut Vec<u8>) {
     out.extend_from_slice(before.as_bytes());
     out.push(b'"');
     SECOND.with_borrow_mut(|(second, text)| {
@@ -180,14 +182,14 @@ impl ObjectRef {
 
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b",\"objectRef\":{");
-        member("\"resource\":", &self.resource, out);
-        member("\"namespace\":", &self.namespace, out);
-        member("\"name\":", &self.name, out);
-        member("\"uid\":", &self.uid, out);
-        member("\"apiGroup\":", &self.group, out);
-        member("\"apiVersion\":", &self.version, out);
-        member("\"resourceVersion\":", &self.resource_version, out);
-        member("\"subresource\":", &self.subresource, out);
+        write_member("\"resource\":", &self.resource, out);
+        write_member("\"namespace\":", &self.namespace, out);
+        write_member("\"name\":", &self.name, out);
+        write_member("\"uid\":", &self.uid, out);
+        write_member("\"apiGroup\":", &self.group, out);
+        write_member("\"apiVersion\":", &self.version, out);
+        write_member("\"resourceVersion\":", &self.resource_version, out);
+        write_member("\"subresource\":", &self.subresource, out);
         close(b'}', out);
     }
 }
@@ -200,7 +202,7 @@ mod tests {
     fn times_are_those_of_the_clock_type() {
         for micros in [0, 7, 999_999, 1_000_000, 1_795_465_458_012_340] {
             let mut out = Vec::new();
-            time("", WallTime(micros), &mut out);
+            write_time("", WallTime(micros), &mut out);
             assert_eq!(out, format!("\"{}\"", WallTime(micros).rfc3339_micros()).into_bytes());
         }
     }

@@ -33,7 +33,7 @@ use crate::audit::ids::RequestIds;
 use crate::authz::access;
 use crate::limits::clients::is_control_plane;
 use crate::limits::shares::share_holder;
-use crate::metrics::head;
+use crate::metrics::write_header;
 use crate::request_info::RequestInfo;
 use crate::route;
 use event::Origin;
@@ -47,7 +47,7 @@ tokio::task_local! {
 }
 
 /// Runs `work` as a part of the request that has this trail.
-pub(crate) fn within<F: Future>(trail: Option<Arc<Trail>>, work: F) -> impl Future<Output = F::Output> {
+pub(crate) fn with_trail<F: Future>(trail: Option<Arc<Trail>>, work: F) -> impl Future<Output = F::Output> {
     TRAIL.scope(trail, work)
 }
 
@@ -63,17 +63,17 @@ pub(crate) fn with<T>(note: impl FnOnce(&Trail) -> T) -> Option<T> {
 
 /// Runs an upgraded connection. The current request is complete when that has ended.
 pub(crate) fn spawn_stream(stream: impl Future<Output = ()> + Send + 'static) {
-    tokio::spawn(within(current(), stream));
+    tokio::spawn(with_trail(current(), stream));
 }
 
 /// Runs a request from within the process, and notes its response.
-pub async fn traced(trail: Option<Arc<Trail>>, work: impl Future<Output = Response>) -> Response {
-    let response = within(trail.clone(), work).await;
+pub async fn run_audited(trail: Option<Arc<Trail>>, work: impl Future<Output = Response>) -> Response {
+    let response = with_trail(trail.clone(), work).await;
     match (trail, &response) {
         (Some(trail), Response::Whole { code, content_type, chunks, .. }) => {
-            trail.responded(*code, content_type, chunks)
+            trail.record_response(*code, content_type, chunks)
         }
-        (Some(trail), Response::Watch { .. }) => trail.responded(200, "", &[]),
+        (Some(trail), Response::Watch { .. }) => trail.record_response(200, "", &[]),
         (None, _) => {}
     }
     response
@@ -125,20 +125,20 @@ impl Audit {
         version: &str,
         allowed: bool,
     ) -> Option<Arc<Trail>> {
-        let treatment = self.policy.treatment(Some(user), attributes)?;
+        let treatment = self.policy.settings_for(Some(user), attributes)?;
         let (id, uri) = (self.ids.next(), path_of(&attributes.target, version));
         let origin = Origin { id: id.as_bytes(), uri: &uri, verb: attributes.verb, headers: None, address: None };
         let trail = Trail::begin(self, treatment, self.clock.wall(), &origin, Some(user), (attributes, version), false);
-        trail.authorized(user, attributes, if allowed { Verdict::Allow } else { Verdict::Forbid });
+        trail.record_authorization(user, attributes, if allowed { Verdict::Allow } else { Verdict::Forbid });
         Some(trail)
     }
 
     pub(crate) fn metrics(&self, out: &mut String) {
         // Writing to a String cannot fail.
         let events = self.queues.first().map_or(0, |queue| queue.counts().events);
-        head(out, "apiserver_audit_event_total", "counter", "Audit events generated.");
+        write_header(out, "apiserver_audit_event_total", "counter", "Audit events generated.");
         let _ = writeln!(out, "apiserver_audit_event_total {events}");
-        head(out, "apiserver_audit_error_total", "counter", "Audit events that a backend has lost.");
+        write_header(out, "apiserver_audit_error_total", "counter", "Audit events that a backend has lost.");
         for queue in &self.queues {
             let _ = writeln!(out, "apiserver_audit_error_total{{plugin=\"{}\"}} {}", queue.name, queue.counts().lost);
         }
@@ -172,7 +172,7 @@ fn routed_path(info: &RequestInfo<'_>) -> Option<String> {
 }
 
 /// An HTTP request whose user is not known yet. If the client leaves before that, it is audited without a user.
-pub(crate) struct Arrival<'a> {
+pub(crate) struct PendingRequest<'a> {
     /// None: nothing is audited, or the trail has begun.
     audit: Option<(&'a Arc<Audit>, WallTime)>,
     id: &'a [u8],
@@ -181,7 +181,7 @@ pub(crate) struct Arrival<'a> {
     address: Option<IpAddr>,
 }
 
-impl<'a> Arrival<'a> {
+impl<'a> PendingRequest<'a> {
     pub fn new(
         audit: Option<&'a Arc<Audit>>,
         id: &'a [u8],
@@ -204,11 +204,11 @@ impl<'a> Arrival<'a> {
         let routed = routed_path(info);
         let mut attributes = info.attributes();
         let treatment = if info.alias.is_some() {
-            audit.policy.treatment_of_alias(user, &attributes, routed.as_deref().unwrap_or(info.path))?
+            audit.policy.settings_for_alias(user, &attributes, routed.as_deref().unwrap_or(info.path))?
         } else {
             attributes.target = routed.as_deref().map_or(attributes.target, Target::Path);
             attributes.verb = unusual.as_deref().unwrap_or(info.verb);
-            audit.policy.treatment(user, &attributes)?
+            audit.policy.settings_for(user, &attributes)?
         };
         let origin = Origin {
             id: self.id,
@@ -217,13 +217,13 @@ impl<'a> Arrival<'a> {
             headers: Some(&parts.headers),
             address: self.address,
         };
-        let version = info.accessed().map_or("", |found| &found.version);
-        let streams = info.verb == "watch" || info.accessed().is_some_and(route::is_proxied);
+        let version = info.effective_resource().map_or("", |found| &found.version);
+        let streams = info.verb == "watch" || info.effective_resource().is_some_and(route::is_proxied);
         Some(Trail::begin(audit, treatment, received, &origin, user, (&attributes, version), streams))
     }
 }
 
-impl Drop for Arrival<'_> {
+impl Drop for PendingRequest<'_> {
     fn drop(&mut self) {
         self.begin(None);
     }

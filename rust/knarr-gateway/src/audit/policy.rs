@@ -39,7 +39,7 @@ impl Stage {
 
 /// What is recorded about a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Treatment {
+pub(crate) struct AuditSettings {
     pub level: Level,
     /// Indexed by [`Stage`].
     pub omitted: [bool; 4],
@@ -57,7 +57,7 @@ struct GroupResources {
 #[derive(Debug)]
 struct Rule {
     /// None if the rule has the level None.
-    treatment: Option<Treatment>,
+    treatment: Option<AuditSettings>,
     users: Vec<String>,
     groups: Vec<String>,
     verbs: Vec<String>,
@@ -77,7 +77,7 @@ fn texts(of: &Value, field: &str) -> Vec<String> {
     items(of, field).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn admits(list: &[String], value: &str) -> bool {
+fn is_empty_or_contains(list: &[String], value: &str) -> bool {
     list.is_empty() || list.iter().any(|listed| listed == value)
 }
 
@@ -94,7 +94,7 @@ impl Policy {
                 names: texts(of, "resourceNames"),
             });
             Rule {
-                treatment: level.map(|level| Treatment {
+                treatment: level.map(|level| AuditSettings {
                     level,
                     omitted: Stage::ALL.map(|stage| omitted.iter().any(|name| name == stage.name())),
                     omits_managed_fields: managed_fields.unwrap_or(false),
@@ -112,30 +112,32 @@ impl Policy {
 
     /// Returns None if the request is not audited. `user` is the sender before impersonation, or None if authentication
     /// failed.
-    pub(crate) fn treatment(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<Treatment> {
+    pub(crate) fn settings_for(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<AuditSettings> {
         self.rule(user, request)?.treatment
     }
 
     /// For a path that stands for a resource. Rules for the path count if no rule records the resource or
     /// excludes it by name or namespace.
-    pub(crate) fn treatment_of_alias(
+    pub(crate) fn settings_for_alias(
         &self,
         user: Option<&User>,
         request: &Attributes<'_>,
         path: &str,
-    ) -> Option<Treatment> {
+    ) -> Option<AuditSettings> {
         let by_path = Attributes { verb: request.verb, target: Target::Path(path) };
         match self.rule(user, request) {
             Some(rule) if rule.treatment.is_some() || !rule.resources.is_empty() || !rule.namespaces.is_empty() => {
                 rule.treatment
             }
-            _ => self.treatment(user, &by_path),
+            _ => self.settings_for(user, &by_path),
         }
     }
 
     fn rule(&self, user: Option<&User>, request: &Attributes<'_>) -> Option<&Rule> {
         let matches = |rule: &&Rule| {
-            rule.matches_user(user) && admits(&rule.verbs, request.verb) && rule.matches_target(&request.target)
+            rule.matches_user(user)
+                && is_empty_or_contains(&rule.verbs, request.verb)
+                && rule.matches_target(&request.target)
         };
         self.0.iter().find(matches)
     }
@@ -144,7 +146,7 @@ impl Policy {
 impl Rule {
     fn matches_user(&self, user: Option<&User>) -> bool {
         let Some(user) = user else { return self.users.is_empty() && self.groups.is_empty() };
-        admits(&self.users, &user.name)
+        is_empty_or_contains(&self.users, &user.name)
             && (self.groups.is_empty() || user.groups.iter().any(|group| self.groups.contains(group)))
     }
 
@@ -159,7 +161,7 @@ impl Rule {
             Target::Resource { group, resource, subresource, namespace, name, .. } => {
                 let matches = |of: &GroupResources| of.group == group && of.matches(resource, subresource, name);
                 self.urls.is_empty()
-                    && admits(&self.namespaces, namespace)
+                    && is_empty_or_contains(&self.namespaces, namespace)
                     && (self.resources.is_empty() || self.resources.iter().any(matches))
             }
         }
@@ -173,6 +175,6 @@ impl GroupResources {
             Some((first, "*")) => first == resource,
             Some((first, second)) => (first == "*" || first == resource) && !second.is_empty() && second == subresource,
         };
-        self.resources.is_empty() || (admits(&self.names, name) && self.resources.iter().any(matches))
+        self.resources.is_empty() || (is_empty_or_contains(&self.names, name) && self.resources.iter().any(matches))
     }
 }

@@ -56,7 +56,7 @@ impl Queue {
 
     /// Whether bodies of this size leave half of the queue free, or their tenant uses little of it. Bodies must not
     /// crowd out the records of other requests.
-    pub(crate) fn is_roomy_for(&self, tenant: TenantId, bytes: usize) -> bool {
+    pub(crate) fn has_room_for_bodies(&self, tenant: TenantId, bytes: usize) -> bool {
         let state = self.lock();
         let own = state.tenant_bytes.get(&tenant).unwrap_or(&0) + bytes;
         state.counts.bytes + bytes <= self.bytes_max / 2 || own <= (self.bytes_max - state.counts.bytes) / SHARE_FACTOR
@@ -104,7 +104,7 @@ impl Queue {
     }
 
     /// Counts events that the backend has taken, and could not deliver.
-    pub fn lose(&self, events: u64) {
+    pub fn count_lost(&self, events: u64) {
         self.lock().counts.lost += events;
     }
 
@@ -141,7 +141,7 @@ mod tests {
     fn a_flood_loses_only_its_own_events_and_bodies() {
         let queue = Queue::new("log".into(), 1000);
         (0..200).for_each(|_| queue.push(0, &[b'a'; 10]));
-        assert!(!queue.is_roomy_for(0, 10) && queue.is_roomy_for(1, 10));
+        assert!(!queue.has_room_for_bodies(0, 10) && queue.has_room_for_bodies(1, 10));
         queue.push(1, b"other");
         assert!(queue.take(Duration::ZERO).is_some_and(|lines| lines.ends_with(b"other")));
         assert!(queue.lock().tenant_bytes.is_empty());

@@ -6,12 +6,12 @@ use http::header::CONTENT_TYPE;
 use knarr_authz::{Attributes, Target};
 use knarr_base::limits::INLINE_BYTES_MAX;
 use knarr_base::{BoxFuture, Term, User};
-use knarr_machinery::{Received, Status};
+use knarr_machinery::{RequestBody, Status};
 use knarr_value::Value;
 
 use crate::audit::policy::Policy;
 use crate::audit::queue::Queue;
-use crate::audit::{Audit, Trail, within};
+use crate::audit::{Audit, Trail, with_trail};
 use crate::conn::connections::StreamGuard;
 use crate::gateway::Gateway;
 use crate::wire::reply::Reply;
@@ -35,12 +35,12 @@ impl Gateway {
             if trail.records_response() && chunks.iter().map(|chunk| chunk.len()).sum::<usize>() > INLINE_BYTES_MAX {
                 return Some(chunks.to_vec());
             }
-            trail.responded(code, content_type, chunks);
+            trail.record_response(code, content_type, chunks);
             None
         });
         if let Some(chunks) = large {
             let (trail, content_type) = (trail.clone(), content_type.to_owned());
-            Box::pin(self.offload.run(user, async move { trail.responded(code, &content_type, &chunks) })).await;
+            Box::pin(self.offload.run(user, async move { trail.record_response(code, &content_type, &chunks) })).await;
         }
         response.body_mut().keep(StreamGuard { trail: Some(trail), ..StreamGuard::default() });
     }
@@ -60,13 +60,13 @@ impl Gateway {
             };
             let trail = audit.begin_internal(user, &Attributes { verb: "create", target }, "v1", true);
             if let Some(trail) = &trail {
-                trail.received(Received::Object { api_version: "v1", kind: "Binding", object: &binding });
+                trail.record_request(RequestBody::Object { api_version: "v1", kind: "Binding", object: &binding });
             }
-            let bound = within(trail.clone(), bind(vec![binding]));
+            let bound = with_trail(trail.clone(), bind(vec![binding]));
             async move {
                 let result = bound.await.pop().unwrap_or_else(|| Err(Status::internal("a binding has no result")));
                 if let Some(trail) = trail {
-                    trail.ended_with(result.as_ref().err().unwrap_or(&Status::created()));
+                    trail.record_status(result.as_ref().err().unwrap_or(&Status::created()));
                 }
                 result
             }

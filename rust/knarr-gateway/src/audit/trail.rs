@@ -8,13 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_authz::{Attributes, Decision, Target};
 use knarr_base::{User, WallTime};
-use knarr_machinery::{Received, Status};
+use knarr_machinery::{RequestBody, Status};
 use knarr_schema::CompiledKind;
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
 
 use super::event::{self, ObjectRef, Origin};
-use super::policy::{Level, Stage, Treatment};
+use super::policy::{AuditSettings, Level, Stage};
 use super::queue::TenantId;
 use super::{Audit, bodies};
 
@@ -42,7 +42,7 @@ pub(crate) enum Verdict {
 
 /// What becomes known while the request is processed. The byte strings are JSON, or empty.
 #[derive(Default)]
-struct Findings {
+struct EventDetails {
     impersonated: Vec<u8>,
     object: Option<ObjectRef>,
     authorization: Option<(Verdict, String)>,
@@ -59,7 +59,7 @@ struct Findings {
 pub struct Trail {
     audit: Arc<Audit>,
     tenant: TenantId,
-    treatment: Treatment,
+    treatment: AuditSettings,
     received: WallTime,
     /// The text that all its events begin with, and where the stage and the impersonated user go.
     head: Vec<u8>,
@@ -71,13 +71,13 @@ pub struct Trail {
     authenticated: bool,
     /// The response is an object of the API. Those of other paths may contain keys, and are never recorded.
     returns_object: bool,
-    findings: Mutex<Findings>,
+    findings: Mutex<EventDetails>,
 }
 
 impl Trail {
     pub(super) fn begin(
         audit: &Arc<Audit>,
-        treatment: Treatment,
+        treatment: AuditSettings,
         received: WallTime,
         origin: &Origin<'_>,
         user: Option<&User>,
@@ -87,15 +87,15 @@ impl Trail {
         let mut head = Vec::with_capacity(768);
         head.extend_from_slice(br#"{"kind":"Event","apiVersion":"audit.k8s.io/v1","level":""#);
         head.extend_from_slice(treatment.level.name().as_bytes());
-        event::field("\",\"auditID\":", &String::from_utf8_lossy(origin.id), &mut head);
+        event::write_field("\",\"auditID\":", &String::from_utf8_lossy(origin.id), &mut head);
         head.extend_from_slice(b",\"stage\":\"");
         let stage_at = head.len();
-        event::field("\",\"requestURI\":", origin.uri, &mut head);
-        event::field(",\"verb\":", origin.verb, &mut head);
+        event::write_field("\",\"requestURI\":", origin.uri, &mut head);
+        event::write_field(",\"verb\":", origin.verb, &mut head);
         head.extend_from_slice(b",\"user\":");
-        event::user(user, &mut head);
+        event::write_user(user, &mut head);
         let impersonated_at = head.len();
-        event::sender(origin, &mut head);
+        event::write_source(origin, &mut head);
         let returns_object = match attributes.target {
             Target::Path(path) => matches!(path.split('/').nth(1), Some("api" | "apis")),
             Target::Resource { .. } => true,
@@ -111,9 +111,9 @@ impl Trail {
             streams,
             authenticated: user.is_some(),
             returns_object,
-            findings: Mutex::new(Findings {
+            findings: Mutex::new(EventDetails {
                 object: ObjectRef::new(&attributes.target, version),
-                ..Findings::default()
+                ..EventDetails::default()
             }),
         });
         if trail.authenticated {
@@ -122,15 +122,15 @@ impl Trail {
         trail
     }
 
-    pub(crate) fn impersonates(&self, user: &User) {
+    pub(crate) fn record_impersonation(&self, user: &User) {
         let text = &mut self.findings.lock().impersonated;
         text.clear();
         text.extend_from_slice(b",\"impersonatedUser\":");
-        event::user(Some(user), text);
+        event::write_user(Some(user), text);
     }
 
     /// A later decision replaces an earlier one.
-    pub(crate) fn authorized(&self, user: &User, attributes: &Attributes<'_>, verdict: Verdict) {
+    pub(crate) fn record_authorization(&self, user: &User, attributes: &Attributes<'_>, verdict: Verdict) {
         let authorizer = &self.audit.authorizer;
         let reason = match verdict {
             Verdict::Allow => authorizer.explain(user, attributes).unwrap_or_default(),
@@ -154,25 +154,25 @@ impl Trail {
     }
 
     /// Notes whether the API of this kind is deprecated.
-    pub(crate) fn uses(&self, kind: &CompiledKind) {
+    pub(crate) fn record_deprecation(&self, kind: &CompiledKind) {
         if !kind.deprecation.is_empty() || (kind.group.is_empty() && DEPRECATED.contains(&kind.plural.as_str())) {
             self.annotate("k8s.io/deprecated", "true".to_owned());
         }
     }
 
     /// Notes the decoded body. The first one remains, because a request may cause others: an eviction deletes.
-    pub fn received(&self, body: Received<'_>) {
+    pub fn record_request(&self, body: RequestBody<'_>) {
         let findings = &mut *self.findings.lock();
-        if let (Received::Object { object, .. }, Some(reference)) = (body, &mut findings.object) {
+        if let (RequestBody::Object { object, .. }, Some(reference)) = (body, &mut findings.object) {
             reference.complete(object);
         }
         if self.treatment.level == Level::Metadata || !findings.request.is_empty() || findings.truncated {
             return;
         }
         findings.request = match body {
-            Received::Patch(patch) => json::to_vec(patch),
-            Received::Object { api_version, kind, object } => {
-                self.json_of(bodies::understood(&self.audit.types, api_version, kind, object))
+            RequestBody::Patch(patch) => json::to_vec(patch),
+            RequestBody::Object { api_version, kind, object } => {
+                self.json_of(bodies::without_unknown_fields(&self.audit.types, api_version, kind, object))
             }
         };
         if findings.request.len() > bodies::BYTES_MAX {
@@ -193,7 +193,7 @@ impl Trail {
     }
 
     /// Notes the response. chunks: its whole body; none for a stream.
-    pub(crate) fn responded(&self, code: u16, content_type: &str, chunks: &[Bytes]) {
+    pub(crate) fn record_response(&self, code: u16, content_type: &str, chunks: &[Bytes]) {
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
         let is_needed = self.records_response() || code >= 400 || bodies::may_be_status(content_type, chunks);
         let decoded = (is_needed && (1..=bodies::BYTES_MAX).contains(&bytes))
@@ -215,8 +215,8 @@ impl Trail {
     }
 
     /// Notes a response that is a Status.
-    pub fn ended_with(&self, status: &Status) {
-        self.responded(status.code, "application/json", &[status.to_json().into()]);
+    pub fn record_status(&self, status: &Status) {
+        self.record_response(status.code, "application/json", &[status.to_json().into()]);
     }
 
     fn emit(&self, stage: Stage) {
@@ -229,7 +229,7 @@ impl Trail {
         let mut line = LINE.take();
         let mut written = None;
         for queue in &self.audit.queues {
-            let with_bodies = body_bytes == 0 || queue.is_roomy_for(self.tenant, body_bytes);
+            let with_bodies = body_bytes == 0 || queue.has_room_for_bodies(self.tenant, body_bytes);
             if written.replace(with_bodies) != Some(with_bodies) {
                 line.clear();
                 self.write(stage, now, findings, with_bodies, &mut line);
@@ -241,7 +241,7 @@ impl Trail {
         }
     }
 
-    fn write(&self, stage: Stage, now: WallTime, findings: &Findings, with_bodies: bool, out: &mut Vec<u8>) {
+    fn write(&self, stage: Stage, now: WallTime, findings: &EventDetails, with_bodies: bool, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.head[..self.stage_at]);
         out.extend_from_slice(stage.name().as_bytes());
         out.extend_from_slice(&self.head[self.stage_at..self.impersonated_at]);
@@ -264,14 +264,14 @@ impl Trail {
                 out.extend_from_slice(body);
             }
         }
-        event::time(",\"requestReceivedTimestamp\":", self.received, out);
-        event::time(",\"stageTimestamp\":", now, out);
+        event::write_time(",\"requestReceivedTimestamp\":", self.received, out);
+        event::write_time(",\"stageTimestamp\":", now, out);
         write_annotations(findings, findings.truncated || !with_bodies, out);
         out.extend_from_slice(b"}\n");
     }
 }
 
-fn write_annotations(findings: &Findings, truncated: bool, out: &mut Vec<u8>) {
+fn write_annotations(findings: &EventDetails, truncated: bool, out: &mut Vec<u8>) {
     if findings.authorization.is_none() && findings.annotations.is_empty() && !truncated {
         return;
     }
@@ -283,12 +283,12 @@ fn write_annotations(findings: &Findings, truncated: bool, out: &mut Vec<u8>) {
             }
             _ => r#""authorization.k8s.io/decision":"allow","authorization.k8s.io/reason":"#,
         };
-        event::field(before, reason, out);
+        event::write_field(before, reason, out);
         out.push(b',');
     }
     for (key, value) in &findings.annotations {
         json::write_str(key, out);
-        event::field(":", value, out);
+        event::write_field(":", value, out);
         out.push(b',');
     }
     if truncated {
@@ -301,11 +301,11 @@ impl Drop for Trail {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.streams = false;
-            self.ended_with(&Status::internal("the server panicked"));
+            self.record_status(&Status::internal("the server panicked"));
             return self.emit(Stage::Panic);
         }
         if self.findings.get_mut().code == 0 {
-            self.ended_with(&Status::timeout(
+            self.record_status(&Status::timeout(
                 "the connection was closed before the response; a write may have succeeded",
             ));
         }

@@ -21,7 +21,7 @@ const USER_PREFIX: &str = "system:bootstrap:";
 const GROUP: &str = "system:bootstrappers";
 
 /// The id and the secret of a text in the format of a bootstrap token.
-pub fn parts(token: &str) -> Option<(&str, &str)> {
+pub fn split_token(token: &str) -> Option<(&str, &str)> {
     let (id, secret) = token.split_once('.')?;
     let fits =
         |text: &str, length| text.len() == length && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit());
@@ -102,9 +102,9 @@ mod tests {
 
     #[test]
     fn a_token_has_two_parts_of_lower_case_letters_and_digits() {
-        assert_eq!(parts("abcdef.0123456789abcdef"), Some(("abcdef", "0123456789abcdef")));
+        assert_eq!(split_token("abcdef.0123456789abcdef"), Some(("abcdef", "0123456789abcdef")));
         for other in ["", "abcdef", "abcde.0123456789abcdef", "abcdef.0123456789abcdeF", "abcdef.0123456789abcdef.x"] {
-            assert_eq!(parts(other), None, "{other}");
+            assert_eq!(split_token(other), None, "{other}");
         }
     }
 

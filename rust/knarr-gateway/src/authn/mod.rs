@@ -46,9 +46,9 @@ pub fn authenticate(peer: &Peer, headers: &HeaderMap, tokens: &Tokens, objects: 
         certificate => return certificate.user(now).cloned().map_or(Identity::Refused, Identity::User),
     }
     let Some(token) = bearer(headers) else { return Identity::Anonymous };
-    let found = match bootstrap::parts(&token) {
+    let found = match bootstrap::split_token(&token) {
         Some((id, secret)) => bootstrap::user(id, secret, now, objects),
-        None => tokens.authenticate_on(peer, &token, now, objects),
+        None => tokens.authenticate_peer(peer, &token, now, objects),
     };
     match found {
         Some(user) => Identity::User(user),
@@ -62,7 +62,7 @@ fn bearer(headers: &HeaderMap) -> Option<String> {
         // Other schemes are ignored, as in Kubernetes.
         (scheme.eq_ignore_ascii_case("bearer") && !token.trim().is_empty()).then(|| token.trim().to_owned())
     });
-    in_header.or_else(|| upgrade::wanted(headers).and_then(|_| upgrade::bearer(headers)))
+    in_header.or_else(|| upgrade::requested_protocol(headers).and_then(|_| upgrade::bearer(headers)))
 }
 
 impl Gateway {
@@ -86,7 +86,7 @@ impl Gateway {
             }
             Identity::Refused | Identity::Anonymous => {}
         }
-        let decided = self.decide(|| match identity() {
+        let decided = self.recheck_if_stale(|| match identity() {
             Identity::User(user) => Ok((user, self.is_open(info))),
             Identity::Anonymous => self.anonymous(info),
             Identity::Refused => Err(Status::unauthorized()),
@@ -140,7 +140,7 @@ impl Objects for StoredObjects<'_> {
         if found.uid() != stored::uid_bytes(uid) {
             return false;
         }
-        if !found.deleting() {
+        if !found.is_deleting() {
             return true;
         }
         let Ok(object) = found.to_value(record.mod_revision) else { return false };

@@ -97,7 +97,7 @@ impl Revocations {
     /// Revokes what `host` was given before `valid_from` (seconds since the epoch).
     pub fn set(&self, host: &str, valid_from: i64) {
         if self.valid_from(host).swap(valid_from, Ordering::Relaxed) < valid_from {
-            self.announce();
+            self.notify_listeners();
         }
     }
 
@@ -107,7 +107,7 @@ impl Revocations {
     }
 
     /// Tells the listeners to check their open connections.
-    pub(crate) fn announce(&self) {
+    pub(crate) fn notify_listeners(&self) {
         self.changed.send_replace(());
     }
 

@@ -108,7 +108,7 @@ pub fn public_key_from_pem(pem: &[u8]) -> Result<Vec<u8>, KeyError> {
 
 /// An object that a token is bound to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Bound {
+pub struct BoundObject {
     pub name: String,
     pub uid: String,
 }
@@ -123,16 +123,16 @@ pub struct Claims {
     pub not_before: i64,
     pub id: String,
     pub namespace: String,
-    pub account: Bound,
-    pub pod: Option<Bound>,
-    pub node: Option<Bound>,
-    pub secret: Option<Bound>,
+    pub account: BoundObject,
+    pub pod: Option<BoundObject>,
+    pub node: Option<BoundObject>,
+    pub secret: Option<BoundObject>,
 }
 
-fn bound(parent: &Json, key: &str) -> Option<Bound> {
+fn bound(parent: &Json, key: &str) -> Option<BoundObject> {
     let object = parent.get(key)?;
     let text = |key: &str| object.get(key).and_then(Json::as_str).unwrap_or_default().to_owned();
-    Some(Bound { name: text("name"), uid: text("uid") })
+    Some(BoundObject { name: text("name"), uid: text("uid") })
 }
 
 impl Claims {
@@ -198,7 +198,7 @@ pub trait Objects: Send + Sync {
 }
 
 /// A token with a valid signature: its claims, its user, and the key and node that it depends on.
-type Verified = (Claims, Arc<User>, Credential);
+type VerifiedToken = (Claims, Arc<User>, Credential);
 
 /// A public key whose tokens are accepted.
 #[derive(Clone)]
@@ -226,7 +226,7 @@ pub struct Tokens {
     keys: ArcSwap<Vec<Key>>,
     /// Also used for client certificates.
     pub revocations: Arc<Revocations>,
-    verified: RwLock<HashMap<[u8; 32], Arc<Verified>, RandomState>>,
+    verified: RwLock<HashMap<[u8; 32], Arc<VerifiedToken>, RandomState>>,
 }
 
 impl Tokens {
@@ -254,7 +254,7 @@ impl Tokens {
         before.iter().filter(|old| keys.iter().all(|key| key.id != old.id)).for_each(|old| old.issuer.retire());
         self.keys.store(Arc::new(keys));
         self.verified.write().clear();
-        self.revocations.announce();
+        self.revocations.notify_listeners();
     }
 
     /// The keys as a JSON Web Key Set, for `/openid/v1/jwks`.
@@ -271,12 +271,12 @@ impl Tokens {
     /// The user of a bearer token for an API server's own audiences. None: not our token, or no longer valid. `now`:
     /// seconds since the epoch.
     pub fn authenticate(&self, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
-        Some(self.checked(token, &self.audiences, now, objects)?.1.clone())
+        Some(self.validate(token, &self.audiences, now, objects)?.1.clone())
     }
 
     /// Like `authenticate`, and the peer's connection ends when the token's key is retired or its node is removed.
-    pub fn authenticate_on(&self, peer: &Peer, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
-        let (_, user, credential) = &*self.checked(token, &self.audiences, now, objects)?;
+    pub fn authenticate_peer(&self, peer: &Peer, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
+        let (_, user, credential) = &*self.validate(token, &self.audiences, now, objects)?;
         peer.connection.tether.add(credential);
         Some(user.clone())
     }
@@ -290,12 +290,18 @@ impl Tokens {
         objects: &dyn Objects,
     ) -> Option<(Arc<User>, Vec<String>)> {
         let wanted = if audiences.is_empty() { &self.audiences } else { audiences };
-        let known = self.checked(token, wanted, now, objects)?;
+        let known = self.validate(token, wanted, now, objects)?;
         let matching = wanted.iter().filter(|audience| known.0.audiences.contains(audience)).cloned().collect();
         Some((known.1.clone(), matching))
     }
 
-    fn checked(&self, token: &str, audiences: &[String], now: i64, objects: &dyn Objects) -> Option<Arc<Verified>> {
+    fn validate(
+        &self,
+        token: &str,
+        audiences: &[String],
+        now: i64,
+        objects: &dyn Objects,
+    ) -> Option<Arc<VerifiedToken>> {
         let known = self.verify(token)?;
         let (claims, _, credential) = &*known;
         if credential.issuer.is_retired()
@@ -308,7 +314,7 @@ impl Tokens {
         if !claims.audiences.iter().any(|audience| audiences.contains(audience)) {
             return None;
         }
-        let there = |plural: &str, namespace: &str, bound: &Bound| {
+        let there = |plural: &str, namespace: &str, bound: &BoundObject| {
             objects.holds(plural, namespace, &bound.name, &bound.uid, now)
         };
         let pod = claims.pod.as_ref().is_none_or(|pod| there("pods", &claims.namespace, pod));
@@ -321,7 +327,7 @@ impl Tokens {
     }
 
     /// Checks signature and format, unless the result is cached.
-    fn verify(&self, token: &str) -> Option<Arc<Verified>> {
+    fn verify(&self, token: &str) -> Option<Arc<VerifiedToken>> {
         if token.len() > TOKEN_BYTES_MAX {
             return None;
         }

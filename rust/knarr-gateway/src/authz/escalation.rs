@@ -8,8 +8,8 @@ use std::sync::Arc;
 use knarr_admission::{Access, Verdict};
 use knarr_authz::{Attributes, Authorizer, Decision, EscalationError, RoleRef, Rule, Target};
 use knarr_base::User;
-use knarr_machinery::{Guard, Received, Request, Resource, Status};
-use knarr_schema::rules::immutable::same_except;
+use knarr_machinery::{Guard, Request, RequestBody, Resource, Status};
+use knarr_schema::rules::immutable::semantic_eq_except;
 use knarr_value::Value;
 
 use crate::audit;
@@ -41,7 +41,7 @@ impl Guard for EscalationGuard {
                 None => signing_requests::check_subject(user, new).map_err(forbidden),
             };
         }
-        if kind.group != GROUP || old.is_some_and(|old| same_except(new, old, &UNCHECKED_FIELDS)) {
+        if kind.group != GROUP || old.is_some_and(|old| semantic_eq_except(new, old, &UNCHECKED_FIELDS)) {
             return Ok(());
         }
         let checked = match kind.kind.as_str() {
@@ -70,8 +70,8 @@ impl Guard for EscalationGuard {
         audit::with(|_| ()).is_some()
     }
 
-    fn received(&self, body: Received<'_>) {
-        audit::with(|trail| trail.received(body));
+    fn received(&self, body: RequestBody<'_>) {
+        audit::with(|trail| trail.record_request(body));
     }
 
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {

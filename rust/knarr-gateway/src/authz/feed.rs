@@ -19,7 +19,7 @@ pub struct AuthzFeed {
 }
 
 /// Splits the `PLURAL/NAMESPACE/NAME` that follows a key's group.
-fn parts(key: &[u8]) -> Option<(&str, &str, &str)> {
+fn split_key(key: &[u8]) -> Option<(&str, &str, &str)> {
     let mut parts = std::str::from_utf8(key).ok()?.split('/').skip(1);
     Some((parts.next()?, parts.next()?, parts.next()?))
 }
@@ -62,7 +62,7 @@ impl AuthzFeed {
                 [before, now].into_iter().flatten().for_each(|node| self.authorizer.pods_changed(&node));
             }
         } else if key.starts_with(RBAC)
-            && let Some((plural, namespace, name)) = parts(key)
+            && let Some((plural, namespace, name)) = split_key(key)
             && let Some(kind) = RbacKind::from_plural(plural)
         {
             let object = record.and_then(|record| stored::to_value(&record.value, record.mod_revision).ok());

@@ -16,8 +16,8 @@ impl Gateway {
         if !matches!(attributes.target, Target::Resource { subresource: "exec" | "attach" | "portforward", .. }) {
             return Ok(());
         }
-        self.decide(|| self.authorize(user, &attributes)).await.inspect_err(|_| {
-            audit::with(|trail| trail.authorized(user, &attributes, Verdict::Forbid));
+        self.recheck_if_stale(|| self.authorize(user, &attributes)).await.inspect_err(|_| {
+            audit::with(|trail| trail.record_authorization(user, &attributes, Verdict::Forbid));
         })
     }
 }

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
 /// How long a bookmark waits for others. Tens of thousands of them may be due in the same second.
-const PATIENCE: Duration = Duration::from_millis(50);
+const BOOKMARK_DELAY: Duration = Duration::from_millis(50);
 
 const NOTHING: u8 = 0;
 const BOOKMARKS: u8 = 1;
@@ -23,38 +23,38 @@ const OTHERS: u8 = 2;
 
 /// What is about to be written on a connection.
 #[derive(Clone, Debug, Default)]
-pub struct Company(Arc<AtomicU8>);
+pub struct PendingWrites(Arc<AtomicU8>);
 
-impl Company {
-    pub fn bookmark(&self) {
+impl PendingWrites {
+    pub fn add_bookmark(&self) {
         self.0.fetch_max(BOOKMARKS, Ordering::Relaxed);
     }
 
     /// Records data that must be written without delay.
-    pub fn other(&self) {
+    pub fn add_urgent(&self) {
         self.0.store(OTHERS, Ordering::Relaxed);
     }
 }
 
-pub struct Gathering<S, G> {
+pub struct CoalescingStream<S, G> {
     stream: S,
     /// Lives as long as the stream.
     _guard: G,
-    company: Company,
+    company: PendingWrites,
     waiting: Option<Pin<Box<Sleep>>>,
 }
 
-impl<S, G> Gathering<S, G> {
-    pub fn new(stream: S, company: Company, guard: G) -> Self {
+impl<S, G> CoalescingStream<S, G> {
+    pub fn new(stream: S, company: PendingWrites, guard: G) -> Self {
         Self { stream, _guard: guard, company, waiting: None }
     }
 
     /// Ready when it is time to write.
-    fn gather(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_delay(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.company.0.swap(NOTHING, Ordering::Relaxed) == BOOKMARKS {
-            let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(PATIENCE)));
+            let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(BOOKMARK_DELAY)));
             if waiting.as_mut().poll(cx).is_pending() {
-                self.company.bookmark();
+                self.company.add_bookmark();
                 return Poll::Pending;
             }
         }
@@ -63,15 +63,15 @@ impl<S, G> Gathering<S, G> {
     }
 }
 
-impl<S: AsyncRead + Unpin, G: Unpin> AsyncRead for Gathering<S, G> {
+impl<S: AsyncRead + Unpin, G: Unpin> AsyncRead for CoalescingStream<S, G> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin, G: Unpin> AsyncWrite for Gathering<S, G> {
+impl<S: AsyncWrite + Unpin, G: Unpin> AsyncWrite for CoalescingStream<S, G> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
-        ready!(self.gather(cx));
+        ready!(self.poll_delay(cx));
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
@@ -80,7 +80,7 @@ impl<S: AsyncWrite + Unpin, G: Unpin> AsyncWrite for Gathering<S, G> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<Result<usize>> {
-        ready!(self.gather(cx));
+        ready!(self.poll_delay(cx));
         Pin::new(&mut self.stream).poll_write_vectored(cx, parts)
     }
 
@@ -109,16 +109,16 @@ mod tests {
     #[tokio::test]
     async fn bookmarks_wait_and_everything_else_takes_them_along() {
         let (near, mut far) = tokio::io::duplex(1024);
-        let company = Company::default();
-        let mut connection = Gathering::new(near, company.clone(), ());
+        let company = PendingWrites::default();
+        let mut connection = CoalescingStream::new(near, company.clone(), ());
         let began = Instant::now();
-        company.bookmark();
+        company.add_bookmark();
         connection.write_all(b"a").await.expect("written");
-        assert!(began.elapsed() >= PATIENCE);
-        company.bookmark();
+        assert!(began.elapsed() >= BOOKMARK_DELAY);
+        company.add_bookmark();
         assert!(connection.write_all(b"b").now_or_never().is_none());
-        company.other();
-        company.bookmark();
+        company.add_urgent();
+        company.add_bookmark();
         connection.write_all(b"bc").now_or_never().expect("without waiting").expect("written");
         let mut got = [0; 3];
         far.read_exact(&mut got).await.expect("read");

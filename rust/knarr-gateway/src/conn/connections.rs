@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::conn::revocable::Tether;
+use crate::conn::revocable::ConnectionCredentials;
 use crate::limits::clients::{Usage, host};
 
 /// Anonymous connections that every address may have. Each node keeps one for its health checks.
@@ -34,7 +34,7 @@ const IDLE_SEARCH_MAX: usize = 256;
 #[derive(Default)]
 pub struct StreamGuard {
     pub usage: Option<Usage>,
-    pub busy: Option<Busy>,
+    pub busy: Option<RequestGuard>,
     pub trail: Option<Arc<crate::audit::Trail>>,
 }
 
@@ -71,7 +71,7 @@ impl State {
             && self.oldest(Rank::Surplus).is_some_and(|oldest| oldest.opened.elapsed() >= SURPLUS_GRACE)
     }
 
-    fn idle(&mut self) -> Option<Arc<Connection>> {
+    fn find_idle(&mut self) -> Option<Arc<Connection>> {
         let open = &self.open[Rank::Authenticated as usize];
         for (number, connection) in open.range(self.searched..).chain(open.range(..self.searched)).take(IDLE_SEARCH_MAX)
         {
@@ -105,7 +105,7 @@ pub struct Connections(Arc<Mutex<State>>);
 
 impl Connections {
     /// Counts a new connection, and closes another one if there are too many. None: all others are in use.
-    pub async fn admit(&self, address: IpAddr, capacity: usize) -> Option<Open> {
+    pub async fn admit(&self, address: IpAddr, capacity: usize) -> Option<ConnectionGuard> {
         let grace = GRACE_MAX.min(GRACE_PER_CONNECTION * capacity as u32);
         loop {
             let victim = {
@@ -114,7 +114,7 @@ impl Connections {
                     return Some(self.insert(&mut state, host(address), Instant::now()));
                 }
                 let anonymous = state.oldest(Rank::Surplus).or(state.oldest(Rank::Anonymous)).cloned();
-                anonymous.or_else(|| state.idle())?
+                anonymous.or_else(|| state.find_idle())?
             };
             let left = grace.saturating_sub(victim.opened.elapsed());
             if left.is_zero() {
@@ -133,7 +133,7 @@ impl Connections {
         self.0.lock().open.iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
-    fn insert(&self, state: &mut State, host: IpAddr, opened: Instant) -> Open {
+    fn insert(&self, state: &mut State, host: IpAddr, opened: Instant) -> ConnectionGuard {
         state.count += 1;
         let connection = Arc::new(Connection {
             all: self.clone(),
@@ -150,7 +150,7 @@ impl Connections {
         let rank = if *of_host < ANONYMOUS_PER_ADDRESS { Rank::Anonymous } else { Rank::Surplus };
         *of_host += u32::from(rank == Rank::Anonymous);
         state.open[rank as usize].insert(connection.number, connection.clone());
-        Open(connection)
+        ConnectionGuard(connection)
     }
 }
 
@@ -165,7 +165,7 @@ pub struct Connection {
     /// Set by the first authenticated request. It counts the connection for a client that has limits.
     owner: OnceLock<Option<Usage>>,
     pub(crate) upgraded_usage: Mutex<Vec<Usage>>,
-    pub(crate) tether: Arc<Tether>,
+    pub(crate) tether: Arc<ConnectionCredentials>,
 }
 
 impl std::fmt::Debug for Connection {
@@ -176,12 +176,12 @@ impl std::fmt::Debug for Connection {
 
 impl Connection {
     /// Names the task that is aborted to close the connection.
-    pub(crate) fn served_by(&self, task: AbortHandle) {
+    pub(crate) fn set_task(&self, task: AbortHandle) {
         self.task.get_or_init(|| task);
     }
 
     /// Counts the listener's anonymous connections, except those beyond their address's limit.
-    pub(crate) fn anonymous_neighbors(&self) -> usize {
+    pub(crate) fn anonymous_count(&self) -> usize {
         self.all.0.lock().open[Rank::Anonymous as usize].len()
     }
 
@@ -198,30 +198,30 @@ impl Connection {
         }
     }
 
-    pub(crate) fn busy(self: &Arc<Self>) -> Busy {
+    pub(crate) fn begin_request(self: &Arc<Self>) -> RequestGuard {
         self.requests.fetch_add(1, Ordering::Relaxed);
-        Busy(self.clone())
+        RequestGuard(self.clone())
     }
 
     /// The connection now carries another protocol, and is never idle again.
-    pub(crate) fn upgraded(&self) {
+    pub(crate) fn mark_upgraded(&self) {
         self.requests.fetch_add(1, Ordering::Relaxed);
     }
 }
 
 /// Counts a connection for as long as it lives. It belongs to the socket, which outlives its task after an upgrade.
-pub struct Open(pub Arc<Connection>);
+pub struct ConnectionGuard(pub Arc<Connection>);
 
-impl Drop for Open {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.0.all.0.lock().remove(&self.0);
     }
 }
 
 /// A request or stream in progress on a connection.
-pub struct Busy(Arc<Connection>);
+pub struct RequestGuard(Arc<Connection>);
 
-impl Drop for Busy {
+impl Drop for RequestGuard {
     fn drop(&mut self) {
         self.0.requests.fetch_sub(1, Ordering::Relaxed);
     }
@@ -231,11 +231,11 @@ impl Drop for Busy {
 mod tests {
     use super::*;
 
-    fn is_open(open: &Open) -> bool {
+    fn is_open(open: &ConnectionGuard) -> bool {
         open.0.all.0.lock().open.iter().any(|all| all.contains_key(&open.0.number))
     }
 
-    async fn admit(all: &Connections, host: u8, capacity: usize) -> Open {
+    async fn admit(all: &Connections, host: u8, capacity: usize) -> ConnectionGuard {
         all.admit([10, 0, 0, host].into(), capacity).await.expect("room")
     }
 
@@ -273,12 +273,12 @@ mod tests {
         let (busy, idle, anonymous) = (admit(&all, 1, 3).await, admit(&all, 2, 3).await, admit(&all, 3, 3).await);
         busy.0.authenticate(None);
         idle.0.authenticate(None);
-        let _watch = busy.0.busy();
+        let _watch = busy.0.begin_request();
         let mut later = Vec::new();
         for open in [[true, true, false], [true, false, false]] {
             let new = admit(&all, 4, 3).await;
             new.0.authenticate(None);
-            later.push((new.0.busy(), new));
+            later.push((new.0.begin_request(), new));
             assert_eq!([&busy, &idle, &anonymous].map(is_open), open);
         }
         assert!(all.admit([10, 0, 0, 5].into(), 3).await.is_none());

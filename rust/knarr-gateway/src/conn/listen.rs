@@ -19,9 +19,9 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::authn::revocation::{Credential, Revocations};
 use crate::authn::x509;
-use crate::conn::coalescing::{Company, Gathering};
-use crate::conn::connections::{Connection, Connections, Open, StreamGuard};
-use crate::conn::revocable::{self, Severable, Tether};
+use crate::conn::coalescing::{CoalescingStream, PendingWrites};
+use crate::conn::connections::{Connection, ConnectionGuard, Connections, StreamGuard};
+use crate::conn::revocable::{self, ConnectionCredentials, RevocableStream};
 use crate::conn::tls::ServerTls;
 use crate::limits::open_files::connection_capacity;
 use crate::wire::reply::Reply;
@@ -46,7 +46,7 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 /// and sent again after a second or more. Rust's default is 128.
 const BACKLOG: i32 = 1024;
 
-static TURNS: AtomicU32 = AtomicU32::new(0);
+static CONNECTION_COUNTER: AtomicU32 = AtomicU32::new(0);
 
 /// The identity in the client's certificate.
 #[derive(Clone, Debug)]
@@ -86,7 +86,7 @@ pub struct Peer {
     pub certificate: PeerCertificate,
     /// The connection's number. All its watches get their bookmarks in the same second.
     pub turn: u32,
-    pub company: Company,
+    pub pending_writes: PendingWrites,
     pub(crate) connection: Arc<Connection>,
 }
 
@@ -136,9 +136,9 @@ pub async fn serve(
         let (counted, drained) = (open.0.clone(), drained.clone());
         let task = tokio::spawn(async move {
             let _drained = drained;
-            connection((tcp, open), address, tls, revocations, handler, stop, grace).await;
+            serve_connection((tcp, open), address, tls, revocations, handler, stop, grace).await;
         });
-        counted.served_by(task.abort_handle());
+        counted.set_task(task.abort_handle());
     }
     sweeping.abort();
     drop(drained);
@@ -167,8 +167,8 @@ pub(crate) fn keep_alive(tcp: &TcpStream) {
     }
 }
 
-async fn connection(
-    (tcp, open): (TcpStream, Open),
+async fn serve_connection(
+    (tcp, open): (TcpStream, ConnectionGuard),
     address: SocketAddr,
     tls: Arc<ServerTls>,
     revocations: Arc<Revocations>,
@@ -191,22 +191,23 @@ async fn connection(
         tether.add(credential);
     }
     let h2 = session.alpn_protocol() == Some(b"h2");
-    let (turn, company) = (TURNS.fetch_add(1, Ordering::Relaxed), Company::default());
-    let peer = Arc::new(Peer { address, certificate, turn, company: company.clone(), connection: open.0.clone() });
+    let (turn, company) = (CONNECTION_COUNTER.fetch_add(1, Ordering::Relaxed), PendingWrites::default());
+    let peer =
+        Arc::new(Peer { address, certificate, turn, pending_writes: company.clone(), connection: open.0.clone() });
     let service = service_fn(move |request| {
         let (answer, peer) = (handler(peer.clone(), request), peer.clone());
         async move {
-            let busy = peer.connection.busy();
+            let busy = peer.connection.begin_request();
             let mut answer = answer.await;
             if answer.status() == http::StatusCode::SWITCHING_PROTOCOLS {
-                peer.connection.upgraded();
+                peer.connection.mark_upgraded();
             }
             answer.body_mut().keep(StreamGuard { busy: Some(busy), ..StreamGuard::default() });
-            peer.company.other();
+            peer.pending_writes.add_urgent();
             Ok::<_, std::convert::Infallible>(answer)
         }
     });
-    let io = TokioIo::new(Gathering::new(Severable { stream, tether: tether.clone() }, company, open));
+    let io = TokioIo::new(CoalescingStream::new(RevocableStream { stream, tether: tether.clone() }, company, open));
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
@@ -231,7 +232,7 @@ async fn until_stopped<C, E>(
     connection: C,
     shut_down: impl FnOnce(std::pin::Pin<&mut C>),
     mut stop: watch::Receiver<bool>,
-    tether: &Tether,
+    tether: &ConnectionCredentials,
     grace: Duration,
 ) where
     C: Future<Output = Result<(), E>>,
@@ -240,7 +241,7 @@ async fn until_stopped<C, E>(
     let stopped = tokio::select! {
         _ = &mut connection => false,
         _ = stop.wait_for(|stop| *stop) => true,
-        () = tether.ending() => true,
+        () = tether.wait_for_revocation() => true,
     };
     if stopped {
         shut_down(connection.as_mut());

@@ -24,7 +24,7 @@ const CREDENTIALS_MAX: usize = 32;
 
 /// The credentials used on one connection, and the state of its shutdown.
 #[derive(Default)]
-pub struct Tether {
+pub struct ConnectionCredentials {
     credentials: Mutex<Vec<Credential>>,
     is_ending: AtomicBool,
     ending: Notify,
@@ -32,7 +32,7 @@ pub struct Tether {
     reader: AtomicWaker,
 }
 
-impl Tether {
+impl ConnectionCredentials {
     /// The connection ends when this credential is revoked.
     pub fn add(&self, credential: &Credential) {
         let mut credentials = self.credentials.lock();
@@ -42,7 +42,7 @@ impl Tether {
     }
 
     /// Returns when the connection should end.
-    pub async fn ending(&self) {
+    pub async fn wait_for_revocation(&self) {
         self.ending.notified().await;
     }
 
@@ -66,7 +66,7 @@ impl Tether {
 }
 
 /// Checks all connections after each change of the trusted CAs or the revocations. Never returns while both exist.
-pub async fn sweep(tethers: impl Fn() -> Vec<Arc<Tether>>, mut changes: [watch::Receiver<()>; 2]) {
+pub async fn sweep(tethers: impl Fn() -> Vec<Arc<ConnectionCredentials>>, mut changes: [watch::Receiver<()>; 2]) {
     let [authorities, revocations] = &mut changes;
     loop {
         let changed = tokio::select! {
@@ -88,12 +88,12 @@ pub async fn sweep(tethers: impl Fn() -> Vec<Arc<Tether>>, mut changes: [watch::
 }
 
 /// A stream that fails after one of its credentials was revoked.
-pub struct Severable<S> {
+pub struct RevocableStream<S> {
     pub stream: S,
-    pub tether: Arc<Tether>,
+    pub tether: Arc<ConnectionCredentials>,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Severable<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for RevocableStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<Result<()>> {
         self.tether.reader.register(cx.waker());
         self.tether.require_intact()?;
@@ -101,7 +101,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Severable<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Severable<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for RevocableStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<Result<usize>> {
         self.tether.require_intact()?;
         Pin::new(&mut self.stream).poll_write(cx, bytes)
@@ -139,15 +139,15 @@ mod tests {
 
     #[tokio::test]
     async fn a_revoked_stream_is_asked_to_end_and_then_fails() {
-        let (tether, issuer) = (Arc::new(Tether::default()), Issuer::default());
+        let (tether, issuer) = (Arc::new(ConnectionCredentials::default()), Issuer::default());
         tether.add(&Credential { issuer: issuer.clone(), holder: None });
         let (near, _far) = tokio::io::duplex(16);
-        let (mut reader, mut writer) = tokio::io::split(Severable { stream: near, tether: tether.clone() });
+        let (mut reader, mut writer) = tokio::io::split(RevocableStream { stream: near, tether: tether.clone() });
         let reading = tokio::spawn(async move { reader.read_u8().await });
         tokio::task::yield_now().await;
         assert!(!tether.check());
         issuer.retire();
-        assert!(tether.check() && tether.ending().now_or_never().is_some());
+        assert!(tether.check() && tether.wait_for_revocation().now_or_never().is_some());
         assert!(writer.write_all(b"a").await.is_ok());
         assert!(!tether.check());
         assert!(reading.await.expect("no panic").is_err() && writer.write_all(b"b").await.is_err());

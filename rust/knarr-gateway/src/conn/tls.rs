@@ -54,7 +54,7 @@ pub(crate) fn certified_key(certificate: &[u8], key: &[u8], what: &str) -> Resul
 }
 
 fn verifier(ca: &[u8], what: &str) -> Result<ServerVerifier, TlsError> {
-    ServerVerifier::trusting(certificates(ca, what)?).map_err(|error| TlsError(format!("{what}: {error}")))
+    ServerVerifier::with_roots(certificates(ca, what)?).map_err(|error| TlsError(format!("{what}: {error}")))
 }
 
 /// The certificate for new connections.
@@ -83,12 +83,12 @@ struct Authority {
 }
 
 /// The CAs of clients, and the settings that name them in a handshake.
-struct Clients {
+struct ClientTrust {
     authorities: Vec<Authority>,
     config: Arc<ServerConfig>,
 }
 
-impl Clients {
+impl ClientTrust {
     /// `known` are the previous CAs. Certificates that they verified stay valid if the CA is still in `client_ca`.
     fn new(
         client_ca: &[u8],
@@ -119,7 +119,7 @@ impl Clients {
 /// A server's TLS settings, all in PEM.
 pub struct ServerTls {
     pub certificate: Arc<Certificate>,
-    clients: ArcSwap<Clients>,
+    clients: ArcSwap<ClientTrust>,
     changed: watch::Sender<()>,
 }
 
@@ -129,7 +129,7 @@ impl ServerTls {
         let certificate =
             Arc::new(Certificate(ArcSwap::from_pointee(certified_key(certificate, key, "serving certificate")?)));
         let alpn = alpn.iter().map(|protocol| protocol.to_vec()).collect();
-        let clients = ArcSwap::from_pointee(Clients::new(client_ca, &[], certificate.clone(), alpn)?);
+        let clients = ArcSwap::from_pointee(ClientTrust::new(client_ca, &[], certificate.clone(), alpn)?);
         Ok(Self { certificate, clients, changed: watch::Sender::new(()) })
     }
 
@@ -138,7 +138,7 @@ impl ServerTls {
     pub fn set_client_ca(&self, client_ca: &[u8]) -> Result<(), TlsError> {
         let before = self.clients.load_full();
         let alpn = before.config.alpn_protocols.clone();
-        let now = Arc::new(Clients::new(client_ca, &before.authorities, self.certificate.clone(), alpn)?);
+        let now = Arc::new(ClientTrust::new(client_ca, &before.authorities, self.certificate.clone(), alpn)?);
         self.clients.store(now.clone());
         let is_kept = |known: &Authority| now.authorities.iter().any(|kept| kept.certificate == known.certificate);
         before.authorities.iter().filter(|known| !is_kept(known)).for_each(|known| known.issuer.retire());
@@ -168,20 +168,20 @@ pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<Cl
 }
 
 /// Settings for connections to pods. Any certificate is accepted, because we cannot verify them.
-pub fn unverified() -> Result<Arc<ClientConfig>, TlsError> {
+pub fn insecure_config() -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(client(ServerVerifier::insecure())?.with_no_client_auth()))
 }
 
 /// Settings for anonymous connections to masters and webhooks: their certificates are verified with `ca`, or, if that is
 /// empty, with the CAs of the system.
-pub fn trusting(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
+pub fn config_with_ca(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = if ca.is_empty() { ServerVerifier::system() } else { verifier(ca, "CA")? };
     Ok(Arc::new(client(verifier)?.with_no_client_auth()))
 }
 
 /// Like [`trusting`], and the CAs are those that `file` has at each connection.
-pub fn following(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>, TlsError> {
-    Ok(Arc::new(client(verifier(ca, "CA")?.following(file))?.with_no_client_auth()))
+pub fn config_with_ca_file(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>, TlsError> {
+    Ok(Arc::new(client(verifier(ca, "CA")?.with_ca_file(file))?.with_no_client_auth()))
 }
 
 /// Settings for connections to aggregated API servers. ca: as for [`trusting`]; None accepts any certificate.

@@ -26,7 +26,7 @@ use knarr_store::{Store, StoreError};
 
 use crate::limits::shares::unless_stalled;
 use schemas::Table;
-use seats::{Asked, Seat, Seats};
+use seats::{Seat, SeatOutcome, Seats};
 
 const SCHEMA_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-flowschema-uid");
 const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-prioritylevel-uid");
@@ -84,13 +84,13 @@ pub struct Flow {
 /// A seat for one request. Dropping it releases the seat.
 pub struct Permit {
     _seat: Option<Seat>,
-    _counted: Option<Counted>,
+    _counted: Option<InFlightGuard>,
     by: Option<Uids>,
 }
 
 impl Permit {
     /// Adds headers to the response that name the matching schema and level.
-    pub fn name(&self, headers: &mut HeaderMap) {
+    pub fn add_headers(&self, headers: &mut HeaderMap) {
         if let Some((schema, level)) = self.by.as_ref().filter(|(schema, _)| !schema.is_empty()) {
             headers.insert(SCHEMA_UID, schema.clone());
             headers.insert(LEVEL_UID, level.clone());
@@ -99,16 +99,16 @@ impl Permit {
 }
 
 /// Counts one more request for as long as it lives.
-struct Counted(Arc<AtomicUsize>);
+struct InFlightGuard(Arc<AtomicUsize>);
 
-impl Counted {
+impl InFlightGuard {
     fn one(counter: &Arc<AtomicUsize>) -> Self {
         counter.fetch_add(1, Ordering::Relaxed);
         Self(counter.clone())
     }
 }
 
-impl Drop for Counted {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -123,21 +123,27 @@ impl Flow {
     }
 
     /// Requests a seat.
-    pub fn ask(self: &Arc<Self>, user: &User, about: &Attributes<'_>, mutating: bool, long_running: bool) -> Asking {
+    pub fn request_seat(
+        self: &Arc<Self>,
+        user: &User,
+        about: &Attributes<'_>,
+        mutating: bool,
+        long_running: bool,
+    ) -> SeatRequest {
         let asked = (!long_running).then(|| {
             let table = self.table.load();
-            let sorted = table.sort(user, about);
-            let asked = self.seats.ask(sorted.level, &sorted.flow);
-            let full = matches!(asked, Asked::Waits(_) | Asked::Refused).then(|| sorted.level.clone());
+            let sorted = table.classify(user, about);
+            let asked = self.seats.request(sorted.level, &sorted.flow);
+            let full = matches!(asked, SeatOutcome::Waits(_) | SeatOutcome::Refused).then(|| sorted.level.clone());
             (sorted.by.clone(), asked, full)
         });
-        Asking { flow: self.clone(), asked, mutating }
+        SeatRequest { flow: self.clone(), asked, mutating }
     }
 
     /// Lines of /metrics.
     pub fn metrics(&self, out: &mut String) {
         use std::fmt::Write as _;
-        crate::metrics::head(out, "apiserver_current_inflight_requests", "gauge", "Requests in work.");
+        crate::metrics::write_header(out, "apiserver_current_inflight_requests", "gauge", "Requests in work.");
         // Writing to a String cannot fail.
         for (kind, count) in [("readOnly", &self.reads), ("mutating", &self.writes)] {
             let count = count.load(Ordering::Relaxed);
@@ -148,37 +154,39 @@ impl Flow {
 }
 
 /// A request that has asked for a seat.
-pub struct Asking {
+pub struct SeatRequest {
     flow: Arc<Flow>,
     /// The level's name is set only if it had no free seat.
-    asked: Option<(Uids, Asked, Option<Arc<str>>)>,
+    asked: Option<(Uids, SeatOutcome, Option<Arc<str>>)>,
     mutating: bool,
 }
 
-impl Asking {
+impl SeatRequest {
     /// Waits for the seat. Errors: 429 if the level accepts no more requests, or if its queues do not move.
-    pub async fn place(self) -> Result<Permit, Status> {
+    pub async fn acquire(self) -> Result<Permit, Status> {
         let Self { flow, asked, mutating } = self;
         let Some((by, asked, level)) = asked else { return Ok(Permit { _seat: None, _counted: None, by: None }) };
         let level = level.as_deref().unwrap_or_default();
         let seat = match asked {
-            Asked::Exempt => None,
-            Asked::Taken(seat) => Some(seat),
-            Asked::Refused => return Err(refused(level)),
-            Asked::Waits(turn) => match unless_stalled(flow.limits.wait, || flow.seats.progress(level), turn).await {
-                Some(Ok(seat)) => Some(seat),
-                Some(Err(_)) | None => {
-                    flow.seats.sent_away();
-                    return Err(refused(level));
+            SeatOutcome::Exempt => None,
+            SeatOutcome::Taken(seat) => Some(seat),
+            SeatOutcome::Refused => return Err(too_many_requests(level)),
+            SeatOutcome::Waits(turn) => {
+                match unless_stalled(flow.limits.wait, || flow.seats.progress(level), turn).await {
+                    Some(Ok(seat)) => Some(seat),
+                    Some(Err(_)) | None => {
+                        flow.seats.count_timeout();
+                        return Err(too_many_requests(level));
+                    }
                 }
-            },
+            }
         };
-        let counted = Counted::one(if mutating { &flow.writes } else { &flow.reads });
+        let counted = InFlightGuard::one(if mutating { &flow.writes } else { &flow.reads });
         Ok(Permit { _seat: seat, _counted: Some(counted), by: Some(by) })
     }
 }
 
-fn refused(level: &str) -> Status {
+fn too_many_requests(level: &str) -> Status {
     let message =
         format!("too many requests, please try again later: all seats of the priority level {level} are taken");
     Status::too_many_requests(message, 1)

@@ -27,7 +27,7 @@ const EXEMPT: &str = "exempt";
 const CATCH_ALL: &str = "catch-all";
 
 /// The classification of a request.
-pub struct Sorted<'t> {
+pub struct Classification<'t> {
     pub level: &'t Arc<str>,
     /// The uids of the schema and of the level, for response headers.
     pub by: &'t (HeaderValue, HeaderValue),
@@ -71,7 +71,7 @@ struct ResourceRule {
 pub struct Table(Vec<Schema>);
 
 impl Table {
-    pub fn sort(&self, user: &User, attributes: &Attributes<'_>) -> Sorted<'_> {
+    pub fn classify(&self, user: &User, attributes: &Attributes<'_>) -> Classification<'_> {
         let found = self.0.iter().find(|schema| schema.rules.iter().any(|rule| rule.matches(user, attributes)));
         // The last one matches everybody, including users without groups.
         let schema = found.unwrap_or(&self.0[self.0.len() - 1]);
@@ -80,7 +80,7 @@ impl Table {
             ("ByNamespace", Target::Resource { namespace, .. }) => namespace.to_owned(),
             _ => String::new(),
         };
-        Sorted { level: &schema.level, by: &schema.uids, flow }
+        Classification { level: &schema.level, by: &schema.uids, flow }
     }
 }
 
@@ -93,7 +93,7 @@ fn items<'v>(value: &'v Value, field: &str) -> &'v [Value] {
 }
 
 /// Whether a list contains this, or `*`.
-fn names(list: &[Str], wanted: &str) -> bool {
+fn contains_or_wildcard(list: &[Str], wanted: &str) -> bool {
     list.iter().any(|each| each == "*" || each == wanted)
 }
 
@@ -123,32 +123,36 @@ impl Rule {
     }
 
     fn matches(&self, user: &User, attributes: &Attributes<'_>) -> bool {
-        self.subjects.iter().any(|subject| subject.is(user)) && self.means(attributes)
+        self.subjects.iter().any(|subject| subject.matches(user)) && self.matches_target(attributes)
     }
 
-    fn means(&self, attributes: &Attributes<'_>) -> bool {
+    fn matches_target(&self, attributes: &Attributes<'_>) -> bool {
         let verb = attributes.verb;
         match attributes.target {
             Target::Path(path) => self.others.iter().any(|(verbs, urls)| {
                 let below = |url: &Str| url.strip_suffix('*').is_some_and(|start| path.starts_with(start));
-                names(verbs, verb) && urls.iter().any(|url| url == path || below(url))
+                contains_or_wildcard(verbs, verb) && urls.iter().any(|url| url == path || below(url))
             }),
             Target::Resource { group, resource, subresource, namespace, .. } => self.resources.iter().any(|rule| {
                 let is = |named: &Str| match named.split_once('/') {
                     Some((parent, below)) => parent == resource && below == subresource,
                     None => named == "*" || (named == resource && subresource.is_empty()),
                 };
-                names(&rule.verbs, verb)
-                    && names(&rule.groups, group)
+                contains_or_wildcard(&rule.verbs, verb)
+                    && contains_or_wildcard(&rule.groups, group)
                     && rule.resources.iter().any(is)
-                    && if namespace.is_empty() { rule.cluster } else { names(&rule.namespaces, namespace) }
+                    && if namespace.is_empty() {
+                        rule.cluster
+                    } else {
+                        contains_or_wildcard(&rule.namespaces, namespace)
+                    }
             }),
         }
     }
 }
 
 impl Subject {
-    fn is(&self, user: &User) -> bool {
+    fn matches(&self, user: &User) -> bool {
         match self {
             Self::User(name) => name == "*" || *name == user.name,
             Self::Group(name) => name == "*" || user.groups.iter().any(|group| group == name),
@@ -271,7 +275,7 @@ impl Feed {
         }
         sorted.sort_by(|(a, first, _), (b, second, _)| (a, first).cmp(&(b, second)));
         let table = Table(sorted.into_iter().map(|(_, _, schema)| schema).collect());
-        self.seats.share(&levels.iter().map(|(name, (_, spec))| (name.as_str().into(), level(spec))).collect());
+        self.seats.set_levels(&levels.iter().map(|(name, (_, spec))| (name.as_str().into(), level(spec))).collect());
         self.table.store(Arc::new(table));
     }
 }
@@ -315,7 +319,7 @@ mod tests {
         feed.build(&objects.into_iter().map(|(plural, name, object)| ((plural.into(), name.into()), object)).collect());
         let sorted = |user: &User, verb: &str, target: Target<'_>| {
             let table = table.load();
-            let sorted = table.sort(user, &Attributes { verb, target });
+            let sorted = table.classify(user, &Attributes { verb, target });
             format!("{} {}", sorted.level, sorted.flow)
         };
         let pods = |subresource, namespace| Target::Resource {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
-use crate::metrics::head;
+use crate::metrics::write_header;
 
 /// The settings of a PriorityLevelConfiguration.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Level {
 }
 
 /// The result of asking for a seat.
-pub enum Asked {
+pub enum SeatOutcome {
     Exempt,
     Taken(Seat),
     Waits(oneshot::Receiver<Seat>),
@@ -46,13 +46,13 @@ pub struct Seat {
 impl Drop for Seat {
     fn drop(&mut self) {
         if let Some(level) = self.level.take() {
-            self.seats.hand_on(Some(level));
+            self.seats.dispatch(Some(level));
         }
     }
 }
 
 #[derive(Default)]
-struct Standing {
+struct LevelState {
     /// None: no limit.
     own: Option<usize>,
     most: usize,
@@ -68,13 +68,13 @@ struct Standing {
 }
 
 /// A metric's name, its description, and its value for a level.
-type Gauge = (&'static str, &'static str, fn(&Standing) -> usize);
+type Gauge = (&'static str, &'static str, fn(&LevelState) -> usize);
 
 struct State {
     busy: usize,
     waiting: usize,
     sent_away: u64,
-    levels: BTreeMap<Arc<str>, Standing>,
+    levels: BTreeMap<Arc<str>, LevelState>,
 }
 
 pub struct Seats {
@@ -88,7 +88,7 @@ impl Seats {
     }
 
     /// From now on, share the seats among these levels. Requests in progress keep theirs.
-    pub fn share(self: &Arc<Self>, levels: &BTreeMap<Arc<str>, Level>) {
+    pub fn set_levels(self: &Arc<Self>, levels: &BTreeMap<Arc<str>, Level>) {
         let limited = |level: &Level| if let Level::Limited { shares, .. } = level { *shares as usize } else { 0 };
         let shares = levels.values().map(limited).sum::<usize>().max(1);
         let own = |level: &Level| (limited(level) * self.total).div_ceil(shares);
@@ -114,24 +114,24 @@ impl Seats {
         // A deleted level remains until it has no more requests.
         state.levels.retain(|name, standing| levels.contains_key(name) || standing.busy + standing.waiting > 0);
         drop(state);
-        self.hand_on(None);
+        self.dispatch(None);
     }
 
     /// Requests a seat of a level for one of its flows.
-    pub fn ask(self: &Arc<Self>, level: &Arc<str>, flow: &str) -> Asked {
+    pub fn request(self: &Arc<Self>, level: &Arc<str>, flow: &str) -> SeatOutcome {
         let mut state = self.state.lock();
         let State { busy, waiting, levels, .. } = &mut *state;
-        let Some(standing) = levels.get_mut(level) else { return Asked::Refused };
-        let Some(own) = standing.own else { return Asked::Exempt };
+        let Some(standing) = levels.get_mut(level) else { return SeatOutcome::Refused };
+        let Some(own) = standing.own else { return SeatOutcome::Exempt };
         if standing.waiting == 0 && standing.has_room(own, *busy < self.total) {
             standing.busy += 1;
             *busy += 1;
-            return Asked::Taken(Seat { seats: self.clone(), level: Some(level.clone()) });
+            return SeatOutcome::Taken(Seat { seats: self.clone(), level: Some(level.clone()) });
         }
         let of_flow = standing.flows.get(flow).map_or(0, VecDeque::len);
         if standing.waiting >= standing.queued || of_flow >= standing.queued_of_flow {
             standing.refused += 1;
-            return Asked::Refused;
+            return SeatOutcome::Refused;
         }
         let (sender, receiver) = oneshot::channel();
         match standing.flows.get_mut(flow) {
@@ -144,11 +144,11 @@ impl Seats {
         }
         standing.waiting += 1;
         *waiting += 1;
-        Asked::Waits(receiver)
+        SeatOutcome::Waits(receiver)
     }
 
     /// Gives free seats to waiting requests. ended: the level of a request that has just ended.
-    fn hand_on(self: &Arc<Self>, mut ended: Option<Arc<str>>) {
+    fn dispatch(self: &Arc<Self>, mut ended: Option<Arc<str>>) {
         let mut state = self.state.lock();
         let State { busy, waiting, levels, .. } = &mut *state;
         loop {
@@ -184,14 +184,14 @@ impl Seats {
         self.state.lock().levels.get(level).map_or(0, |standing| standing.dequeued)
     }
 
-    pub fn sent_away(&self) {
+    pub fn count_timeout(&self) {
         self.state.lock().sent_away += 1;
     }
 
     pub fn metrics(&self, out: &mut String) {
         let state = self.state.lock();
         let refused = state.levels.values().map(|standing| standing.refused).sum::<u64>() + state.sent_away;
-        head(out, "apiserver_flowcontrol_rejected_requests_total", "counter", "Requests answered 429.");
+        write_header(out, "apiserver_flowcontrol_rejected_requests_total", "counter", "Requests answered 429.");
         let _ = writeln!(out, "apiserver_flowcontrol_rejected_requests_total {refused}");
         let gauges: [Gauge; 3] = [
             ("nominal_limit_seats", "Seats of a level's own.", |standing| standing.own.unwrap_or(0)),
@@ -200,7 +200,7 @@ impl Seats {
         ];
         for (name, help, figure) in gauges {
             let name = format!("apiserver_flowcontrol_{name}");
-            head(out, &name, "gauge", help);
+            write_header(out, &name, "gauge", help);
             for (level, standing) in &state.levels {
                 let _ = writeln!(out, "{name}{{priority_level=\"{level}\"}} {}", figure(standing));
             }
@@ -208,7 +208,7 @@ impl Seats {
     }
 }
 
-impl Standing {
+impl LevelState {
     fn has_room(&self, own: usize, others_leave_some: bool) -> bool {
         self.busy < own || (others_leave_some && self.busy < self.most)
     }
@@ -239,35 +239,35 @@ mod tests {
 
     fn seats(total: usize, levels: &[(&str, Level)]) -> Arc<Seats> {
         let seats = Arc::new(Seats::new(total));
-        seats.share(&levels.iter().map(|(name, level)| ((*name).into(), level.clone())).collect());
+        seats.set_levels(&levels.iter().map(|(name, level)| ((*name).into(), level.clone())).collect());
         seats
     }
 
-    fn taken(asked: Asked) -> Option<Seat> {
-        if let Asked::Taken(seat) = asked { Some(seat) } else { None }
+    fn taken(asked: SeatOutcome) -> Option<Seat> {
+        if let SeatOutcome::Taken(seat) = asked { Some(seat) } else { None }
     }
 
     #[test]
     fn a_level_has_its_own_and_borrows_what_is_lent() {
         let levels = [("a", limited(1, 0, 0)), ("b", limited(1, 50, 0)), ("free", Level::Exempt)];
         let (seats, a, b) = (seats(4, &levels), "a".into(), "b".into());
-        let mut held: Vec<_> = (0..3).filter_map(|_| taken(seats.ask(&a, ""))).collect();
+        let mut held: Vec<_> = (0..3).filter_map(|_| taken(seats.request(&a, ""))).collect();
         assert_eq!(held.len(), 3, "two of its own, and one that b lends");
-        assert!(matches!(seats.ask(&a, ""), Asked::Refused));
-        held.extend((0..2).filter_map(|_| taken(seats.ask(&b, ""))));
+        assert!(matches!(seats.request(&a, ""), SeatOutcome::Refused));
+        held.extend((0..2).filter_map(|_| taken(seats.request(&b, ""))));
         assert_eq!(held.len(), 5, "what was lent is b's all the same");
-        assert!(matches!(seats.ask(&b, ""), Asked::Refused), "a lends nothing");
-        assert!(matches!(seats.ask(&"free".into(), ""), Asked::Exempt));
+        assert!(matches!(seats.request(&b, ""), SeatOutcome::Refused), "a lends nothing");
+        assert!(matches!(seats.request(&"free".into(), ""), SeatOutcome::Exempt));
         drop(held);
-        assert!(taken(seats.ask(&a, "")).is_some());
+        assert!(taken(seats.request(&a, "")).is_some());
     }
 
     #[test]
     fn flows_take_turns_and_who_gave_up_is_passed_over() {
         let (seats, level) = (seats(1, &[("l", limited(1, 0, 9))]), "l".into());
-        let first = taken(seats.ask(&level, "busy"));
+        let first = taken(seats.request(&level, "busy"));
         let wait = |flow: &str| {
-            let Asked::Waits(turn) = seats.ask(&level, flow) else { panic!("no seat is free") };
+            let SeatOutcome::Waits(turn) = seats.request(&level, flow) else { panic!("no seat is free") };
             turn
         };
         let (mut second, gone, mut third, mut other) = (wait("busy"), wait("busy"), wait("busy"), wait("other"));

@@ -27,15 +27,15 @@ const SLOW_SECONDS: u64 = 30;
 
 /// The connections and streams that a client or a user has open.
 #[derive(Default)]
-pub struct Counts {
+pub struct OpenCounts {
     pub connections: AtomicUsize,
     pub streams: AtomicUsize,
     /// Proxied streams, which also count as connections.
     pub proxied: AtomicUsize,
 }
 
-impl Counts {
-    pub fn with(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
+impl OpenCounts {
+    pub fn paired_with(&self, connections: u32, streams: u32) -> [(&AtomicUsize, usize); 3] {
         let (connections, streams) = (connections as usize, streams as usize);
         [(&self.connections, connections), (&self.streams, streams), (&self.proxied, connections.min(streams))]
     }
@@ -43,7 +43,7 @@ impl Counts {
 
 pub struct Account {
     /// The sums of its clients.
-    pub open: Counts,
+    pub open: OpenCounts,
     /// When its clients' requests so far would have ended at the user's rate.
     pub due: AtomicU64,
     requests: Arc<Pool>,
@@ -58,9 +58,9 @@ pub struct Account {
     slow_until: AtomicU64,
 }
 
-struct Queued<'a>(&'a AtomicUsize);
+struct QueueGuard<'a>(&'a AtomicUsize);
 
-impl Drop for Queued<'_> {
+impl Drop for QueueGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -69,7 +69,7 @@ impl Drop for Queued<'_> {
 impl Account {
     pub fn new(limits: &FlowLimits) -> Self {
         Self {
-            open: Counts::default(),
+            open: OpenCounts::default(),
             due: AtomicU64::new(0),
             requests: Pool::new(limits.requests),
             queued: AtomicUsize::new(0),
@@ -83,13 +83,13 @@ impl Account {
     }
 
     /// Counts a request and its body. Errors: 429 if the user has too many, and none of them ends within `wait`.
-    pub async fn begin(&self, body_bytes: usize, wait: Duration) -> Result<(Units, Option<Units>), Status> {
+    pub async fn begin_request(&self, body_bytes: usize, wait: Duration) -> Result<(Units, Option<Units>), Status> {
         let exceeded =
             |limit: String| Status::too_many_requests(format!("the limit of {limit} for one user is reached"), 1);
         let request = match self.requests.try_take(1) {
             Some(request) => request,
             None => {
-                let (ahead, _queued) = (self.queued.fetch_add(1, Ordering::Relaxed), Queued(&self.queued));
+                let (ahead, _queued) = (self.queued.fetch_add(1, Ordering::Relaxed), QueueGuard(&self.queued));
                 let request =
                     if ahead < QUEUED_MAX { Box::pin(self.requests.take_unless_stalled(1, wait)).await } else { None };
                 request.ok_or_else(|| exceeded(format!("{} requests in progress", self.requests.size())))?
@@ -104,7 +104,7 @@ impl Account {
     }
 
     /// Waits until the user may write an object of this size.
-    pub async fn write(&self, bytes: usize) -> Option<Units> {
+    pub async fn begin_write(&self, bytes: usize) -> Option<Units> {
         if bytes <= SMALL_WRITE_BYTES { None } else { Some(self.write_bytes.take(units(bytes)).await) }
     }
 
@@ -137,7 +137,7 @@ fn units(bytes: usize) -> u32 {
 
 /// Runs a user's work in turns with other work. The runtime runs tasks in the order in which they became ready, so
 /// others would wait for hundreds of this user's requests instead of one.
-pub async fn in_turns<F: Future>(account: Option<&Account>, mut work: Pin<&mut F>) -> F::Output {
+pub async fn run_fairly<F: Future>(account: Option<&Account>, mut work: Pin<&mut F>) -> F::Output {
     let Some(account) = account else { return work.await };
     let mut turn = None;
     std::future::poll_fn(|cx| {
@@ -170,7 +170,7 @@ mod tests {
                     std::thread::sleep(Duration::from_nanos(SLICE_NANOSECONDS));
                     done.fetch_add(1, Ordering::Relaxed)
                 };
-                in_turns(Some(&account), pin!(work)).await
+                run_fairly(Some(&account), pin!(work)).await
             })
         };
         let requests: Vec<_> = (0..20).map(request).collect();
@@ -185,9 +185,9 @@ mod tests {
         use futures_util::FutureExt;
 
         let account = Account::new(&FlowLimits::default());
-        let _large = account.write(WRITE_BYTES_MAX as usize).await;
-        assert!(account.write(SMALL_WRITE_BYTES).now_or_never().is_some());
-        assert!(account.write(SMALL_WRITE_BYTES + 1).now_or_never().is_none());
+        let _large = account.begin_write(WRITE_BYTES_MAX as usize).await;
+        assert!(account.begin_write(SMALL_WRITE_BYTES).now_or_never().is_some());
+        assert!(account.begin_write(SMALL_WRITE_BYTES + 1).now_or_never().is_none());
     }
 
     #[test]
@@ -202,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn a_full_queue_rejects_without_waiting() {
         let account = Account::new(&FlowLimits { requests: 1, ..FlowLimits::default() });
-        let begin = || Box::pin(tokio::task::unconstrained(account.begin(0, Duration::from_secs(3600))));
+        let begin = || Box::pin(tokio::task::unconstrained(account.begin_request(0, Duration::from_secs(3600))));
         let mut all: Vec<_> = (0..QUEUED_MAX + 2).map(|_| begin()).collect();
         let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
         let polled: Vec<_> = all.iter_mut().map(|request| request.as_mut().poll(&mut cx)).collect();

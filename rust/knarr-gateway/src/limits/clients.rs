@@ -19,9 +19,9 @@ use knarr_store::{KeySpace, Store};
 use parking_lot::Mutex;
 
 use crate::flow::FlowLimits;
-use crate::limits::account::{Account, Counts};
+use crate::limits::account::{Account, OpenCounts};
 use crate::limits::open_files::{connection_capacity, files_max};
-use crate::limits::shares::{make_room, share_holder};
+use crate::limits::shares::{prune_if_full, share_holder};
 use crate::query::Query;
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
@@ -38,7 +38,7 @@ const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
 
 pub struct Client {
     pub account: Arc<Account>,
-    open: Counts,
+    open: OpenCounts,
     /// When the requests so far would have ended at the allowed rate, in nanoseconds since the server's start.
     due: AtomicU64,
 }
@@ -53,7 +53,7 @@ pub struct Usage {
 impl Drop for Usage {
     fn drop(&mut self) {
         for counts in [&self.client.open, &self.client.account.open] {
-            for (count, held) in counts.with(self.connections, self.streams) {
+            for (count, held) in counts.paired_with(self.connections, self.streams) {
                 count.fetch_sub(held, Ordering::Relaxed);
             }
         }
@@ -61,7 +61,7 @@ impl Drop for Usage {
 }
 
 #[derive(Default)]
-struct Known {
+struct ClientTable {
     /// By a keyed hash of the user's name and the pod or host.
     clients: HashMap<u64, Arc<Client>, foldhash::fast::RandomState>,
     accounts: HashMap<String, Weak<Account>>,
@@ -72,7 +72,7 @@ pub struct Clients {
     authorizer: Arc<Authorizer>,
     started: Instant,
     hasher: RandomState,
-    known: Mutex<Known>,
+    known: Mutex<ClientTable>,
     store: Arc<dyn Store>,
     /// The number of Nodes, and when they were counted.
     nodes: Mutex<Option<(usize, Instant)>>,
@@ -127,23 +127,23 @@ impl Clients {
             return Some(client.clone());
         }
         let now = self.now();
-        make_room(&mut known.clients, |client| {
+        prune_if_full(&mut known.clients, |client| {
             Arc::strong_count(client) > 1 || client.due.load(Ordering::Relaxed) > now
         });
         let holder = share_holder(&user.name);
         let account = known.accounts.get(holder).and_then(Weak::upgrade).unwrap_or_else(|| {
             let account = Arc::new(Account::new(&self.limits));
-            make_room(&mut known.accounts, |account| account.strong_count() > 0);
+            prune_if_full(&mut known.accounts, |account| account.strong_count() > 0);
             known.accounts.insert(holder.to_owned(), Arc::downgrade(&account));
             account
         });
-        let client = Arc::new(Client { account, open: Counts::default(), due: 0.into() });
+        let client = Arc::new(Client { account, open: OpenCounts::default(), due: 0.into() });
         known.clients.insert(key, client.clone());
         Some(client)
     }
 
     /// Counts a request. Errors: 429 beyond the rate of the client or its user.
-    pub fn request(&self, client: &Client, user: &User) -> Result<(), Status> {
+    pub fn check_rate(&self, client: &Client, user: &User) -> Result<(), Status> {
         let now = self.now();
         for (due, clients, holder) in
             [(&client.due, 1, "client"), (&client.account.due, CLIENTS_PER_USER as u64, "user")]
@@ -153,7 +153,7 @@ impl Clients {
             let step = 1_000_000_000 / rate;
             let next = |due: u64| Some(due.max(now) + step).filter(|due| due - now <= step * burst);
             if due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
-                return self.exceeded(user, format_args!("{rate} requests per second for one {holder}"));
+                return self.reject_unless_admin(user, format_args!("{rate} requests per second for one {holder}"));
             }
         }
         Ok(())
@@ -167,13 +167,13 @@ impl Clients {
             if more > 0 { count.fetch_add(more, Ordering::Relaxed) + more } else { 0 }
         };
         let [of_client, of_user] =
-            [&client.open, &client.account.open].map(|open| open.with(connections, streams).map(add));
+            [&client.open, &client.account.open].map(|open| open.paired_with(connections, streams).map(add));
         let usage = Usage { client: client.clone(), connections, streams };
         let connections_max = if connections > 0 { self.limits.connections.min(files_max() / 8) } else { 0 };
         let names = ["connections", "watches and streams", "streams to nodes and pods"];
         for ((open, max), name) in of_client.into_iter().zip([connections_max, self.limits.streams]).zip(names) {
             if open > max {
-                self.exceeded(user, format_args!("{max} {name} for one client"))?;
+                self.reject_unless_admin(user, format_args!("{max} {name} for one client"))?;
             }
         }
         let base = [
@@ -182,9 +182,9 @@ impl Clients {
             self.limits.streams.div_ceil(PROXIED_DIVISOR),
         ];
         if of_user.into_iter().zip(base).any(|(open, max)| open > max) {
-            for ((open, max), name) in of_user.into_iter().zip(self.with_nodes(base)).zip(names) {
+            for ((open, max), name) in of_user.into_iter().zip(self.add_node_allowance(base)).zip(names) {
                 if open > max {
-                    self.exceeded(user, format_args!("{max} {name} for one user"))?;
+                    self.reject_unless_admin(user, format_args!("{max} {name} for one user"))?;
                 }
             }
         }
@@ -192,7 +192,7 @@ impl Clients {
     }
 
     /// Adds the Nodes' part to the limits of a user.
-    fn with_nodes(&self, [connections, streams, proxied]: [usize; 3]) -> [usize; 3] {
+    fn add_node_allowance(&self, [connections, streams, proxied]: [usize; 3]) -> [usize; 3] {
         let count = || self.store.count(KeySpace::Cluster, b"core/nodes/", b"core/nodes0", None).unwrap_or(0) as usize;
         let mut counted = self.nodes.lock();
         counted.take_if(|(_, at)| at.elapsed() > NODES_COUNTED_EVERY);
@@ -202,7 +202,7 @@ impl Clients {
     }
 
     /// Users who may do everything are administrators, too. This is checked only at a limit, because it takes time.
-    fn exceeded(&self, user: &User, limit: std::fmt::Arguments<'_>) -> Result<(), Status> {
+    fn reject_unless_admin(&self, user: &User, limit: std::fmt::Arguments<'_>) -> Result<(), Status> {
         let target =
             Target::Resource { group: "*", resource: "*", subresource: "", namespace: "", name: "", node_name: None };
         match self.authorizer.authorize(user, &Attributes { verb: "*", target }) {

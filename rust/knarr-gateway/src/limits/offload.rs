@@ -38,9 +38,9 @@ impl Wake for Wakeup {
 
 /// Interrupts the work when the request is dropped.
 #[derive(Default)]
-struct Cancel(Arc<AtomicBool>);
+struct CancelGuard(Arc<AtomicBool>);
 
-impl Drop for Cancel {
+impl Drop for CancelGuard {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -54,13 +54,14 @@ impl Offload {
 
     pub async fn run<T: Send + 'static>(&self, user: &str, work: impl Future<Output = T> + Send + 'static) -> T {
         let wakeup = Arc::new(Wakeup(Notify::new()));
-        let mut work = Box::pin(audit::within(audit::current(), work));
-        let cancel = Cancel::default();
+        let mut work = Box::pin(audit::with_trail(audit::current(), work));
+        let cancel = CancelGuard::default();
         loop {
             let cancelled = cancel.0.clone();
             let (thread, waker) = (self.0.reserve(user, 1).await, Waker::from(wakeup.clone()));
             let step = tokio::task::spawn_blocking(move || {
-                let polled = interrupt::unless(cancelled, || work.as_mut().poll(&mut Context::from_waker(&waker)));
+                let polled =
+                    interrupt::run_cancellable(cancelled, || work.as_mut().poll(&mut Context::from_waker(&waker)));
                 drop(thread);
                 (polled.unwrap_or(Poll::Pending), work)
             });
@@ -108,7 +109,7 @@ pub fn object_bytes(machinery: &Machinery, request: &Request) -> usize {
                 || kind.storage.is_some()
         }
         Verb::Create => !request.subresource.is_empty(),
-        Verb::Update => kind.renewed.is_empty(),
+        Verb::Update => kind.heartbeat_path.is_empty(),
         Verb::Patch | Verb::Delete => true,
         Verb::List | Verb::Watch | Verb::DeleteCollection => false,
     };

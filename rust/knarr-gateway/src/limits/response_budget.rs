@@ -9,7 +9,7 @@ use std::time::Duration;
 use knarr_machinery::Status;
 
 use crate::limits::shares::{Reservation, Shares};
-use crate::wire::body::{Held, ReplyBody};
+use crate::wire::body::{BudgetedBody, ReplyBody};
 use crate::wire::reply::{self, Reply};
 
 /// Smaller responses are not counted, because the buffers of their connections need as much.
@@ -21,7 +21,7 @@ const PIECE_BYTES: usize = 4 << 10;
 const SHARES: u32 = 4;
 
 /// The budget of a server.
-pub struct Unread {
+pub struct ResponseBudget {
     budget: Shares,
     pieces_max: u32,
     /// How long a response waits for space while none of the others is being read.
@@ -30,7 +30,7 @@ pub struct Unread {
     limit: Duration,
 }
 
-impl Unread {
+impl ResponseBudget {
     pub fn new(bytes_max: usize, wait: Duration, limit: Duration) -> Self {
         let pieces_max = u32::try_from(bytes_max / PIECE_BYTES).unwrap_or(u32::MAX).max(SHARES);
         Self { budget: Shares::new(pieces_max, pieces_max / SHARES), pieces_max, wait, limit }
@@ -41,7 +41,7 @@ impl Unread {
     pub async fn hold(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
         let Some(pieces) = self.pieces(&reply) else { return reply };
         match Box::pin(self.budget.reserve_unless_stalled(user, pieces, self.wait)).await {
-            Some(room) => self.counted(reply, room),
+            Some(room) => self.attach_reservation(reply, room),
             None if mutating => {
                 reply::rejection(&Status::timeout("the request was processed, but too many responses are unread"))
             }
@@ -54,7 +54,7 @@ impl Unread {
         let reply = build().await;
         let Some(pieces) = self.pieces(&reply) else { return reply };
         if let Some(room) = self.budget.try_reserve(user, pieces) {
-            return self.counted(reply, room);
+            return self.attach_reservation(reply, room);
         }
         drop(reply);
         let Some(room) = self.budget.reserve_unless_stalled(user, pieces, self.wait).await else {
@@ -65,19 +65,19 @@ impl Unread {
         if self.pieces(&reply).unwrap_or(0) as usize > 2 * room.units() {
             self.too_many()
         } else {
-            self.counted(reply, room)
+            self.attach_reservation(reply, room)
         }
     }
 
     /// None for a small response. Even the largest one leaves a share for other users.
     fn pieces(&self, reply: &Reply) -> Option<u32> {
-        let bytes = reply.body().weight();
+        let bytes = reply.body().memory_bytes();
         let pieces = u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);
         (bytes > SMALL_BYTES).then(|| pieces.min(self.pieces_max - self.pieces_max / SHARES))
     }
 
-    fn counted(&self, reply: Reply, room: Reservation) -> Reply {
-        reply.map(|body| ReplyBody::Held(Held::new(body, room, self.limit)))
+    fn attach_reservation(&self, reply: Reply, room: Reservation) -> Reply {
+        reply.map(|body| ReplyBody::Budgeted(BudgetedBody::new(body, room, self.limit)))
     }
 
     /// Bytes of unread responses, for /metrics.

@@ -23,7 +23,7 @@ pub async fn unless_stalled<T>(wait: Duration, progress: impl Fn() -> u64, turn:
 }
 
 /// Forgets unused entries before a table grows.
-pub fn make_room<K: Eq + Hash, V>(table: &mut HashMap<K, V, impl BuildHasher>, is_used: impl Fn(&V) -> bool) {
+pub fn prune_if_full<K: Eq + Hash, V>(table: &mut HashMap<K, V, impl BuildHasher>, is_used: impl Fn(&V) -> bool) {
     if table.len() == table.capacity() {
         table.retain(|_, value| is_used(value));
         table.reserve(table.len());
@@ -113,7 +113,7 @@ impl Reservation {
     }
 
     /// Tells those who wait that the holder is making progress.
-    pub fn advance(&self) {
+    pub fn report_progress(&self) {
         self.share.advance();
         self.total.advance();
     }
@@ -151,7 +151,7 @@ impl Shares {
         if let Some(share) = users.get(user).and_then(Weak::upgrade) {
             return share;
         }
-        make_room(&mut users, |share| share.strong_count() > 0);
+        prune_if_full(&mut users, |share| share.strong_count() > 0);
         let share = Pool::new(self.share);
         users.insert(user.to_owned(), Arc::downgrade(&share));
         share

@@ -14,32 +14,32 @@ const GROUP: &str = "authorization.k8s.io";
 const VERSION: &str = "authorization.k8s.io/v1";
 
 pub const ROUTES: &[Route] = &[
-    ("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", VERSION, "SelfSubjectAccessReview", of_oneself),
-    ("/apis/authorization.k8s.io/v1/subjectaccessreviews", VERSION, "SubjectAccessReview", of_anybody),
+    ("/apis/authorization.k8s.io/v1/selfsubjectaccessreviews", VERSION, "SelfSubjectAccessReview", review_self),
+    ("/apis/authorization.k8s.io/v1/subjectaccessreviews", VERSION, "SubjectAccessReview", review_subject),
     (
         "/apis/authorization.k8s.io/v1/namespaces/{namespace}/localsubjectaccessreviews",
         VERSION,
         "LocalSubjectAccessReview",
-        in_namespace,
+        review_local_subject,
     ),
-    ("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", VERSION, "SelfSubjectRulesReview", rules),
+    ("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews", VERSION, "SelfSubjectRulesReview", review_rules),
 ];
 
-fn of_oneself(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
+fn review_self(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     decide(gateway, &request.user, review)
 }
 
-fn of_anybody(gateway: &Gateway, _: &ColdRequest, review: &mut Value) -> Result<(), Status> {
+fn review_subject(gateway: &Gateway, _: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     decide(gateway, &subject(review)?, review)
 }
 
-fn in_namespace(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
+fn review_local_subject(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     let namespace = param(request, "namespace");
     check_namespace(review, namespace)?;
-    check_question(review)?;
+    validate_attributes(review)?;
     let user = subject(review)?;
     if let Some(path) = review.path(&["spec", "nonResourceAttributes"]) {
-        let wrong = format!("{}: disallowed on this kind of request", shown(path));
+        let wrong = format!("{}: disallowed on this kind of request", format_path_attributes(path));
         return Err(invalid("spec.nonResourceAttributes", &wrong));
     }
     let asked = review.str_at(&["spec", "resourceAttributes", "namespace"]);
@@ -58,7 +58,7 @@ fn invalid(field: &str, message: &str) -> Status {
 }
 
 /// The attributes of a path, printed like Go's struct.
-fn shown(path: &Value) -> String {
+fn format_path_attributes(path: &Value) -> String {
     let go = value!({ "Path": (path.str_at(&["path"])), "Verb": (path.str_at(&["verb"])) });
     format!("Invalid value: {go}")
 }
@@ -84,11 +84,12 @@ fn subject(review: &Value) -> Result<User, Status> {
 }
 
 /// Errors: the review asks about nothing, or about both a resource and a path.
-fn check_question(review: &Value) -> Result<(), Status> {
+fn validate_attributes(review: &Value) -> Result<(), Status> {
     let resource = review.path(&["spec", "resourceAttributes"]);
     match (resource, review.path(&["spec", "nonResourceAttributes"])) {
         (Some(_), Some(path)) => {
-            let wrong = format!("{}: cannot be specified in combination with resourceAttributes", shown(path));
+            let wrong =
+                format!("{}: cannot be specified in combination with resourceAttributes", format_path_attributes(path));
             Err(invalid("spec.nonResourceAttributes", &wrong))
         }
         (None, None) => {
@@ -100,7 +101,7 @@ fn check_question(review: &Value) -> Result<(), Status> {
 }
 
 fn decide(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Status> {
-    check_question(review)?;
+    validate_attributes(review)?;
     let path = review.path(&["spec", "nonResourceAttributes"]);
     let asked = path.or_else(|| review.path(&["spec", "resourceAttributes"])).unwrap_or(&Value::Null);
     let text = |field: &str| asked.str_at(&[field]);
@@ -125,7 +126,7 @@ fn decide(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(), Stat
     if !reason.is_empty() {
         status.set_path(&["reason"], reason);
     }
-    answer(review, status);
+    set_status(review, status);
     Ok(())
 }
 
@@ -141,14 +142,14 @@ fn selected_node(selector: &Value) -> Option<String> {
     of_node.map(|one| texts(one.get("values"))).find(|values| values.len() == 1)?.pop()
 }
 
-fn answer(review: &mut Value, status: Value) {
+fn set_status(review: &mut Value, status: Value) {
     if review.path(&["metadata"]).is_none() {
         review.set_path(&["metadata"], value!({}));
     }
     review.set_path(&["status"], status);
 }
 
-fn rules(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
+fn review_rules(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     let namespace = review.str_at(&["spec", "namespace"]).to_owned();
     if namespace.is_empty() {
         return Err(Status::bad_request("no namespace on request"));
@@ -167,7 +168,7 @@ fn rules(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result
     if is_node {
         status.set_path(&["evaluationError"], "node authorizer does not support user rule resolution");
     }
-    answer(review, status);
+    set_status(review, status);
     Ok(())
 }
 

@@ -16,13 +16,13 @@ use knarr_schema::FieldError;
 use knarr_value::time::Timestamp;
 use knarr_value::{LabelSelector, Value, value};
 
-use super::{Form, JSON, check_namespace, is_dry_run, param, reply, stopped};
+use super::{JSON, ObjectType, check_namespace, is_dry_run, param, reply, shutdown_message};
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
 
 pub const PATH: &str = "/api/v1/namespaces/{namespace}/pods/{name}/eviction";
-const EVICTION: Form = Form { api_version: "policy/v1", older: &["policy/v1beta1"], kind: "Eviction" };
-const STATUS: Form = Form { api_version: "v1", older: &[], kind: "Status" };
+const EVICTION: ObjectType = ObjectType { api_version: "policy/v1", older: &["policy/v1beta1"], kind: "Eviction" };
+const STATUS: ObjectType = ObjectType { api_version: "v1", older: &[], kind: "Status" };
 
 /// Number of retries if others change the pod or its budget meanwhile.
 const TRIES: usize = 20;
@@ -43,7 +43,7 @@ impl ColdHandler for Evictions {
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
         let gateway = self.0.upgrade();
         Box::pin(async move {
-            let gateway = gateway.ok_or_else(stopped)?;
+            let gateway = gateway.ok_or_else(shutdown_message)?;
             let mut warnings = Vec::new();
             let evicted = create(&gateway, &request, &mut warnings).await;
             Ok(reply(evicted.and_then(|()| STATUS.encode(&gateway, &request, &created())), warnings))
@@ -64,7 +64,7 @@ async fn create(gateway: &Gateway, request: &ColdRequest, warnings: &mut Vec<Str
         return Err(Status::bad_request("name in URL does not match name in Eviction object"));
     }
     let whom = (PODS, "eviction", namespace, name);
-    gateway.machinery.admit_asked(&request.user, whom, &mut eviction)?;
+    gateway.machinery.admit_unstored(&request.user, whom, &mut eviction)?;
     warnings.extend(gateway.review_posted(request, &mut eviction).await?);
     reject_unsafe_deletion(&eviction, name)?;
     let mut options = eviction.path(&["deleteOptions"]).filter(|given| !given.is_null()).cloned().unwrap_or_default();
@@ -73,7 +73,7 @@ async fn create(gateway: &Gateway, request: &ColdRequest, warnings: &mut Vec<Str
     if dry_run {
         options.set_path(&["dryRun"], value!(["All"]));
     }
-    evict(&Local { gateway, namespace }, name, options).await
+    evict(&NamespaceClient { gateway, namespace }, name, options).await
 }
 
 fn reject_unsafe_deletion(eviction: &Value, name: &str) -> Result<(), Status> {
@@ -88,12 +88,12 @@ fn reject_unsafe_deletion(eviction: &Value, name: &str) -> Result<(), Status> {
     Err(Status::invalid("policy", "Eviction", name, vec![cause]))
 }
 
-async fn evict(local: &Local<'_>, name: &str, options: Value) -> Result<(), Status> {
+async fn evict(local: &NamespaceClient<'_>, name: &str, options: Value) -> Result<(), Status> {
     let pinned = !options.str_at(&["preconditions", "resourceVersion"]).is_empty();
     let mut left = TRIES;
     let pod = loop {
         let pod = local.read(PODS, name).await?;
-        if !unguarded(&pod) {
+        if !ignores_budgets(&pod) {
             break pod;
         }
         left -= 1;
@@ -105,19 +105,19 @@ async fn evict(local: &Local<'_>, name: &str, options: Value) -> Result<(), Stat
         }
     };
     let Some(budget) = local.budget_of(&pod)? else { return local.delete(&pod, options, false).await };
-    if !may_go_unhealthy(&pod, &budget) {
+    if !may_evict_unready(&pod, &budget) {
         let dry_run = options.path(&["dryRun"]).is_some_and(|given| !given.is_empty());
-        local.take((*budget).clone(), name, dry_run).await?;
+        local.consume_disruption((*budget).clone(), name, dry_run).await?;
         return local.delete(&pod, options, false).await;
     }
     match local.delete(&pod, options, !pinned).await {
-        Err(status) if status.code == 409 && !pinned => Err(processed(&budget)),
+        Err(status) if status.code == 409 && !pinned => Err(stale_budget_error(&budget)),
         done => done,
     }
 }
 
 /// Budgets do not protect pods that have not started or have ended.
-fn unguarded(pod: &Value) -> bool {
+fn ignores_budgets(pod: &Value) -> bool {
     matches!(pod.str_at(&["status", "phase"]), "Pending" | "Succeeded" | "Failed")
         || !pod.str_at(&["metadata", "deletionTimestamp"]).is_empty()
 }
@@ -136,7 +136,7 @@ fn condition<'v>(object: &'v Value, kind: &str, status: &str) -> Option<&'v Valu
 }
 
 /// Whether the pod is not ready, and may be evicted without being counted.
-fn may_go_unhealthy(pod: &Value, budget: &Value) -> bool {
+fn may_evict_unready(pod: &Value, budget: &Value) -> bool {
     if condition(pod, "Ready", "True").is_some() {
         return false;
     }
@@ -150,13 +150,13 @@ fn refused(why: String, retry_after: u32) -> Status {
     Status::too_many_requests(what, retry_after).with_cause("DisruptionBudget", why, "")
 }
 
-fn processed(budget: &Value) -> Status {
+fn stale_budget_error(budget: &Value) -> Status {
     let name = budget.str_at(&["metadata", "name"]);
     refused(format!("The disruption budget {name} is still being processed by the server."), 10)
 }
 
 /// Why a budget allows no disruption. Its numbers mean nothing if the controller could not compute them.
-fn exhausted(budget: &Value) -> String {
+fn denial_reason(budget: &Value) -> String {
     let name = budget.str_at(&["metadata", "name"]);
     let (needs, has) = (number(budget, &["status", "desiredHealthy"]), number(budget, &["status", "currentHealthy"]));
     let closed = format!("The disruption budget {name} does not allow evicting pods currently");
@@ -187,18 +187,18 @@ fn mark_exhausted(budget: &mut Value, now: &str) {
 
 /// A random pause that grows with the attempts. A drain evicts all pods of a node at once. Without the pause, they would
 /// all read the same revision of their budget again, and only one of them would succeed in each round.
-fn pause(attempt: usize) -> Duration {
+fn backoff(attempt: usize) -> Duration {
     let longest = (20 << attempt.min(8)).min(PAUSE_MS_MAX);
     Duration::from_millis(RandomState::new().hash_one(attempt) % longest)
 }
 
 /// The server's own requests about one namespace.
-struct Local<'g> {
+struct NamespaceClient<'g> {
     gateway: &'g Gateway,
     namespace: &'g str,
 }
 
-impl Local<'_> {
+impl NamespaceClient<'_> {
     fn now(&self) -> String {
         Timestamp { seconds: self.gateway.now(), nanos: 0 }.rfc3339().to_string()
     }
@@ -235,7 +235,7 @@ impl Local<'_> {
             accept: Accept::default(),
             options: Options { user_agent: "knarr".into(), reviewed: (group, plural) == PODS, ..Options::default() },
         };
-        let answer = machinery.ask(request).await?.body();
+        let answer = machinery.try_handle(request).await?.body();
         Ok(knarr_value::json::parse(&answer).map_err(Status::internal)?.value)
     }
 
@@ -258,12 +258,12 @@ impl Local<'_> {
     }
 
     /// Uses one of a budget's allowed disruptions. Errors: 429 if there is none.
-    async fn take(&self, mut budget: Value, pod: &str, dry_run: bool) -> Result<(), Status> {
+    async fn consume_disruption(&self, mut budget: Value, pod: &str, dry_run: bool) -> Result<(), Status> {
         let name = budget.str_at(&["metadata", "name"]).to_owned();
         for attempt in 0..TRIES {
             let allowed = number(&budget, &["status", "disruptionsAllowed"]);
             if number(&budget, &["status", "observedGeneration"]) < number(&budget, &["metadata", "generation"]) {
-                return Err(processed(&budget));
+                return Err(stale_budget_error(&budget));
             }
             let disrupted = budget.path(&["status", "disruptedPods"]).and_then(Value::as_map);
             if disrupted.is_some_and(|pods| pods.len() > DISRUPTED_MAX) {
@@ -276,7 +276,7 @@ impl Local<'_> {
                 return Err(status.with_cause("DisruptionBudget", cause, ""));
             }
             if allowed <= 0 {
-                return Err(refused(exhausted(&budget), 0));
+                return Err(refused(denial_reason(&budget), 0));
             }
             if dry_run {
                 return Ok(());
@@ -288,7 +288,7 @@ impl Local<'_> {
             }
             match self.write(Verb::Update, (BUDGETS, &name, "status"), JSON, &budget).await {
                 Err(status) if status.code == 409 => {
-                    tokio::time::sleep(pause(attempt)).await;
+                    tokio::time::sleep(backoff(attempt)).await;
                     budget = self.read(BUDGETS, &name).await?;
                 }
                 done => return done.map(drop),
@@ -313,7 +313,7 @@ impl Local<'_> {
         let mut tried = options.clone();
         tried.set_path(&["dryRun"], value!(["All"]));
         self.write(Verb::Delete, (PODS, name, ""), JSON, &tried).await?;
-        let changed = self.disrupt(pod, &options).await?;
+        let changed = self.add_disruption_condition(pod, &options).await?;
         if !options.str_at(&["preconditions", "resourceVersion"]).is_empty() {
             options.set_path(&["preconditions", "resourceVersion"], changed.str_at(&["metadata", "resourceVersion"]));
         }
@@ -321,7 +321,7 @@ impl Local<'_> {
     }
 
     /// Writes the reason into the pod's status, and returns the updated pod.
-    async fn disrupt(&self, pod: &Value, options: &Value) -> Result<Value, Status> {
+    async fn add_disruption_condition(&self, pod: &Value, options: &Value) -> Result<Value, Status> {
         let name = pod.str_at(&["metadata", "name"]);
         let known = condition(pod, "DisruptionTarget", "True").map(|known| known.str_at(&["lastTransitionTime"]));
         let since = known.filter(|time| !time.is_empty()).map_or_else(|| self.now(), str::to_owned);

@@ -7,7 +7,7 @@ use knarr_machinery::Status;
 use knarr_value::time::Timestamp;
 use knarr_value::{Value, value};
 
-use super::{Form, Route, admitted, reply, stopped, texts};
+use super::{ObjectType, Route, decode_and_admit, reply, shutdown_message, texts};
 use crate::authn::StoredObjects;
 use crate::cold::{ColdHandler, ColdReply, ColdRequest};
 use crate::gateway::Gateway;
@@ -15,9 +15,9 @@ use crate::gateway::Gateway;
 const VERSION: &str = "authentication.k8s.io/v1";
 
 pub const ROUTES: &[Route] =
-    &[("/apis/authentication.k8s.io/v1/selfsubjectreviews", VERSION, "SelfSubjectReview", of_oneself)];
+    &[("/apis/authentication.k8s.io/v1/selfsubjectreviews", VERSION, "SelfSubjectReview", review_self)];
 pub const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
-const TOKEN_REVIEW: Form = Form { api_version: VERSION, older: &[], kind: "TokenReview" };
+const TOKEN_REVIEW: ObjectType = ObjectType { api_version: VERSION, older: &[], kind: "TokenReview" };
 
 /// Unlike the other reviews, this one may wait: for the keys of an OIDC provider.
 pub struct TokenReviews(pub Weak<Gateway>);
@@ -26,27 +26,27 @@ impl ColdHandler for TokenReviews {
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
         let gateway = self.0.upgrade();
         Box::pin(async move {
-            let gateway = gateway.ok_or_else(stopped)?;
+            let gateway = gateway.ok_or_else(shutdown_message)?;
             let mut warnings = Vec::new();
-            let reviewed = of_token(&gateway, &request, &mut warnings).await;
+            let reviewed = review_token(&gateway, &request, &mut warnings).await;
             Ok(reply(reviewed, warnings))
         })
     }
 }
 
-fn of_oneself(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
+fn review_self(gateway: &Gateway, request: &ColdRequest, review: &mut Value) -> Result<(), Status> {
     let now = Timestamp { seconds: gateway.now(), nanos: 0 }.rfc3339();
     review.set_path(&["metadata", "creationTimestamp"], now);
     review.set_path(&["status"], value!({ "userInfo": (user_info(&request.user)) }));
     Ok(())
 }
 
-async fn of_token(
+async fn review_token(
     gateway: &Gateway,
     request: &ColdRequest,
     warnings: &mut Vec<String>,
 ) -> Result<(&'static str, Vec<u8>), Status> {
-    let mut review = admitted(gateway, request, TOKEN_REVIEW, warnings).await?;
+    let mut review = decode_and_admit(gateway, request, TOKEN_REVIEW, warnings).await?;
     let token = review.str_at(&["spec", "token"]);
     if token.is_empty() {
         return Err(Status::bad_request("token is required for TokenReview in authentication"));

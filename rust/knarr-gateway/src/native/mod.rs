@@ -9,7 +9,7 @@ mod token_request;
 use std::sync::{Arc, Weak};
 
 use knarr_base::BoxFuture;
-use knarr_machinery::{Cause, Received, Status};
+use knarr_machinery::{Cause, RequestBody, Status};
 use knarr_schema::FieldError;
 use knarr_value::{Value, protobuf, value};
 
@@ -22,17 +22,17 @@ const YAML: &str = "application/yaml";
 const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// Completes the response for an object that a client has sent.
-type Answer = fn(&Gateway, &ColdRequest, &mut Value) -> Result<(), Status>;
+type Handler = fn(&Gateway, &ColdRequest, &mut Value) -> Result<(), Status>;
 
 /// A path, the apiVersion and kind of the object that clients send there, and the handler.
-type Route = (&'static str, &'static str, &'static str, Answer);
+type Route = (&'static str, &'static str, &'static str, Handler);
 
 /// Registers the handlers of these objects with a gateway.
 pub fn serve(gateway: &Arc<Gateway>) {
     for (path, api_version, kind, answer) in access::ROUTES.iter().chain(identity::ROUTES).chain(token_request::ROUTES)
     {
-        let form = Form { api_version, older: &[], kind };
-        let handler = Native { gateway: Arc::downgrade(gateway), form, answer: *answer };
+        let form = ObjectType { api_version, older: &[], kind };
+        let handler = NativeRoute { gateway: Arc::downgrade(gateway), form, answer: *answer };
         gateway.cold.add("POST", path, Arc::new(handler));
     }
     gateway.cold.add("POST", identity::TOKEN_REVIEWS, Arc::new(identity::TokenReviews(Arc::downgrade(gateway))));
@@ -41,48 +41,48 @@ pub fn serve(gateway: &Arc<Gateway>) {
 
 /// An object that a client sends or receives.
 #[derive(Clone, Copy)]
-struct Form {
+struct ObjectType {
     api_version: &'static str,
     /// Further versions with the same contents.
     older: &'static [&'static str],
     kind: &'static str,
 }
 
-struct Native {
+struct NativeRoute {
     gateway: Weak<Gateway>,
-    form: Form,
-    answer: Answer,
+    form: ObjectType,
+    answer: Handler,
 }
 
-impl ColdHandler for Native {
+impl ColdHandler for NativeRoute {
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
         let (gateway, form, answer) = (self.gateway.upgrade(), self.form, self.answer);
         Box::pin(async move {
-            let gateway = gateway.ok_or_else(stopped)?;
+            let gateway = gateway.ok_or_else(shutdown_message)?;
             let mut warnings = Vec::new();
-            let answered = answered(&gateway, &request, form, answer, &mut warnings).await;
+            let answered = handle(&gateway, &request, form, answer, &mut warnings).await;
             Ok(reply(answered, warnings))
         })
     }
 }
 
-async fn answered(
+async fn handle(
     gateway: &Gateway,
     request: &ColdRequest,
-    form: Form,
-    answer: Answer,
+    form: ObjectType,
+    answer: Handler,
     warnings: &mut Vec<String>,
 ) -> Result<(&'static str, Vec<u8>), Status> {
-    let mut object = admitted(gateway, request, form, warnings).await?;
+    let mut object = decode_and_admit(gateway, request, form, warnings).await?;
     answer(gateway, request, &mut object)?;
     form.encode(gateway, request, &object)
 }
 
 /// The object in a request, after admission.
-async fn admitted(
+async fn decode_and_admit(
     gateway: &Gateway,
     request: &ColdRequest,
-    form: Form,
+    form: ObjectType,
     warnings: &mut Vec<String>,
 ) -> Result<Value, Status> {
     reject_table(request)?;
@@ -112,7 +112,7 @@ fn is_dry_run(request: &ColdRequest) -> Result<bool, Status> {
     Err(Status::invalid("meta.k8s.io", "CreateOptions", "", vec![cause]))
 }
 
-fn stopped() -> String {
+fn shutdown_message() -> String {
     "the server has stopped".to_owned()
 }
 
@@ -134,7 +134,7 @@ fn reply(answered: Result<(&'static str, Vec<u8>), Status>, mut warnings: Vec<St
     ColdReply { code, content_type: content_type.to_owned(), body: body.into(), headers }
 }
 
-impl Form {
+impl ObjectType {
     fn group_version(&self) -> (&'static str, &'static str) {
         self.api_version.split_once('/').unwrap_or(("", self.api_version))
     }
@@ -143,20 +143,20 @@ impl Form {
     fn decode(&self, gateway: &Gateway, request: &ColdRequest) -> Result<Value, Status> {
         let content_type = header(request, "content-type").split(';').next().unwrap_or_default().trim();
         let mut value = match content_type {
-            "" | "*/*" | JSON => knarr_value::json::parse(&request.body).map_err(bad)?.value,
+            "" | "*/*" | JSON => knarr_value::json::parse(&request.body).map_err(bad_request)?.value,
             YAML => {
-                let documents = knarr_value::yaml::parse_all(&request.body).map_err(bad)?;
+                let documents = knarr_value::yaml::parse_all(&request.body).map_err(bad_request)?;
                 documents.into_iter().next().unwrap_or_default().value
             }
             PROTOBUF => {
-                let unknown = protobuf::unwrap(&request.body).map_err(bad)?;
+                let unknown = protobuf::unwrap(&request.body).map_err(bad_request)?;
                 let types = gateway.machinery.types();
                 let (group, version) = self.group_version();
                 let id = types.kind(group, version, self.kind).ok_or_else(|| Status::internal("no such type"))?;
                 // Another kind is refused below, with its name.
                 let own = unknown.kind == self.kind;
                 let decoded = if own { protobuf::decode(types, id, unknown.raw) } else { Ok(value!({})) };
-                let mut value = decoded.map_err(bad)?;
+                let mut value = decoded.map_err(bad_request)?;
                 value.set_path(&["apiVersion"], unknown.api_version);
                 value.set_path(&["kind"], unknown.kind);
                 value
@@ -183,7 +183,9 @@ impl Form {
         value.set_path(&["kind"], kind);
         self.check_types(gateway, &value)?;
         let api_version = value.str_at(&["apiVersion"]);
-        crate::audit::with(|trail| trail.received(Received::Object { api_version, kind: self.kind, object: &value }));
+        crate::audit::with(|trail| {
+            trail.record_request(RequestBody::Object { api_version, kind: self.kind, object: &value })
+        });
         Ok(value)
     }
 
@@ -192,7 +194,8 @@ impl Form {
         let (types, (group, version), kind) = (gateway.machinery.types(), self.group_version(), self.kind);
         let id = types.kind(group, version, kind).ok_or_else(|| Status::internal("no such type"))?;
         let checked = knarr_schema::decode::decode(types, id, kind, value.clone()).map(drop);
-        checked.map_err(|why| bad(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}")))
+        checked
+            .map_err(|why| bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}")))
     }
 
     /// The first encoding that the client accepts and that is available.
@@ -226,7 +229,7 @@ impl Form {
     }
 }
 
-fn bad(error: impl std::fmt::Display) -> Status {
+fn bad_request(error: impl std::fmt::Display) -> Status {
     Status::bad_request(error.to_string())
 }
 

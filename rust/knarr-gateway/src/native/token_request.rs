@@ -28,13 +28,13 @@ const SECONDS_MAX: i64 = 1 << 32;
 const PROJECTED_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 /// Kinds that a token can be bound to, and their plurals.
-const BOUND: [(&str, &str); 3] = [("Pod", "pods"), ("Secret", "secrets"), ("Node", "nodes")];
+const BINDABLE_KINDS: [(&str, &str); 3] = [("Pod", "pods"), ("Secret", "secrets"), ("Node", "nodes")];
 
 fn create(gateway: &Gateway, request: &ColdRequest, wanted: &mut Value) -> Result<(), Status> {
     let (namespace, account) = (param(request, "namespace"), param(request, "name"));
     check_namespace(wanted, namespace)?;
     let whom = (("", "serviceaccounts"), "token", namespace, account);
-    gateway.machinery.admit_asked(&request.user, whom, wanted)?;
+    gateway.machinery.admit_unstored(&request.user, whom, wanted)?;
     check_audience(&gateway.machinery, &gateway.authorizer, &request.user, (namespace, account), wanted)
         .map_err(|why| Status::forbidden(Resource { group: "", plural: "serviceaccounts" }, account, why))?;
     check_name(wanted, account)?;
@@ -138,7 +138,7 @@ fn bind(gateway: &Gateway, namespace: &str, account: &str, reference: &Value, bo
     let (kind, name) = (reference.str_at(&["kind"]), reference.str_at(&["name"]));
     let api_version = reference.str_at(&["apiVersion"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    let Some((_, plural)) = BOUND.iter().find(|(known, _)| group.is_empty() && *known == kind) else {
+    let Some((_, plural)) = BINDABLE_KINDS.iter().find(|(known, _)| group.is_empty() && *known == kind) else {
         let what = format!("{group}/{version}, Kind={kind}");
         return Err(Status::bad_request(format!("cannot bind token to object of type {what}")));
     };

@@ -47,7 +47,7 @@ pub async fn write(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> std::io:
 /// Transfers data until the kubelet has closed all of `writing`, or one side has disconnected.
 ///
 /// session: the kubelet's, with its streams opened. greeting: the first message to the client.
-pub async fn carry(
+pub async fn relay(
     (socket, protocol): (Socket, Protocol),
     (backend, session): (Upgraded, Session),
     channels: &(impl Channels + Sync),
@@ -126,7 +126,7 @@ pub async fn carry(
         if let Some(output) = channels.last() {
             let _ = to_client.send(message(output)).await;
         }
-        let _ = to_client.send(upgrade::goodbye()).await;
+        let _ = to_client.send(upgrade::close_message()).await;
     };
     tokio::select! {
         () = upwards => {}

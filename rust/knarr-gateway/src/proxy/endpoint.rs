@@ -21,7 +21,7 @@ use hyper::upgrade::OnUpgrade;
 use knarr_machinery::{Machinery, Status};
 use knarr_value::Value;
 
-use super::links::{Links, Page};
+use super::links::{Links, PageRewriter};
 use super::locate::{self, Address};
 use super::raw::{self, Backend};
 use super::{Target, kubelet};
@@ -49,7 +49,7 @@ pub async fn answer(
 ) -> Result<Reply, Status> {
     let info = target.info;
     let of_service = info.resource == "services";
-    let name = Name::parse(&info.name).ok_or_else(|| {
+    let name = ProxyName::parse(&info.name).ok_or_else(|| {
         let kind = if of_service { "service" } else { "pod" };
         Status::bad_request(format!("invalid {kind} request {:?}", info.name))
     })?;
@@ -59,8 +59,12 @@ pub async fn answer(
     };
     let whole = target.path;
     let reads = matches!(target.parts.method, Method::GET | Method::HEAD);
-    if reads && info.rest.is_empty() && !whole.ends_with('/') && upgrade::wanted(&target.parts.headers).is_none() {
-        return Ok(to_the_root(whole, target.query));
+    if reads
+        && info.rest.is_empty()
+        && !whole.ends_with('/')
+        && upgrade::requested_protocol(&target.parts.headers).is_none()
+    {
+        return Ok(redirect_to_root(whole, target.query));
     }
     let slash = if info.rest.is_empty() || !whole.ends_with('/') { "" } else { "/" };
     let client_host = target.parts.headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -70,7 +74,7 @@ pub async fn answer(
         path: target.query.append_to(&format!("/{}{slash}", info.rest)),
         host: client_host.to_owned(),
         // We cannot verify a pod's certificate; clients that need this have to encrypt end to end.
-        tls: name.https.then(tls::unverified).transpose().map_err(Status::internal)?,
+        tls: name.https.then(tls::insecure_config).transpose().map_err(Status::internal)?,
         unreachable: |why| Status::unavailable(format!("error trying to reach service: {why}")),
     };
     let mut reply = raw::forward(target, &backend, body, client).await?;
@@ -80,7 +84,7 @@ pub async fn answer(
         client_host: backend.host,
         backend_host: address.to_string(),
     };
-    lead_back(&mut reply, links);
+    rewrite_links(&mut reply, links);
     Ok(reply)
 }
 
@@ -93,13 +97,16 @@ pub async fn node(
     client: Option<OnUpgrade>,
 ) -> Result<Reply, Status> {
     let invalid = || Status::bad_request(format!("invalid node request {:?}", target.info.name));
-    let name = Name::parse(&target.info.name).ok_or_else(invalid)?;
+    let name = ProxyName::parse(&target.info.name).ok_or_else(invalid)?;
     let node = locate::address(&gateway.machinery, name.name)?;
     let port = if name.port.is_empty() { node.port } else { name.port.parse().map_err(|_| invalid())? };
     let (address, tls) = if port == node.port {
         (node, Some(gateway.kubelets.load().tls.clone()))
     } else {
-        (checked(&node.host, port)?, name.https.then(tls::unverified).transpose().map_err(Status::internal)?)
+        (
+            validate_address(&node.host, port)?,
+            name.https.then(tls::insecure_config).transpose().map_err(Status::internal)?,
+        )
     };
     let path = target.query.append_to(&format!("/{}", target.info.rest));
     let backend =
@@ -108,7 +115,7 @@ pub async fn node(
 }
 
 /// Relative links of a page work only if its path ends with a slash.
-fn to_the_root(path: &str, query: &Query<'_>) -> Reply {
+fn redirect_to_root(path: &str, query: &Query<'_>) -> Reply {
     let mut reply = Reply::new(ReplyBody::Empty);
     *reply.status_mut() = StatusCode::MOVED_PERMANENTLY;
     if let Ok(location) = HeaderValue::from_str(&query.append_to(&format!("{path}/"))) {
@@ -118,13 +125,13 @@ fn to_the_root(path: &str, query: &Query<'_>) -> Reply {
 }
 
 /// Rewrites redirects and links of pages, so that they lead through the proxy.
-fn lead_back(reply: &mut Reply, links: Links) {
+fn rewrite_links(reply: &mut Reply, links: Links) {
     let headers = reply.headers_mut();
     for name in CORS {
         headers.remove(name);
     }
     if let Some(location) = headers.get(LOCATION).and_then(|location| location.to_str().ok()) {
-        if let Some(moved) = links.moved(location).and_then(|moved| HeaderValue::from_str(&moved).ok()) {
+        if let Some(moved) = links.rewrite(location).and_then(|moved| HeaderValue::from_str(&moved).ok()) {
             headers.insert(LOCATION, moved);
         }
         return;
@@ -132,11 +139,11 @@ fn lead_back(reply: &mut Reply, links: Links) {
     let kind = headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
     if kind.split(';').next().unwrap_or_default().trim() == "text/html" && !headers.contains_key(CONTENT_ENCODING) {
         let body = std::mem::replace(reply.body_mut(), ReplyBody::Empty);
-        *reply.body_mut() = rewritten(body, Page::new(links));
+        *reply.body_mut() = rewrite_body(body, PageRewriter::new(links));
     }
 }
 
-fn rewritten(body: ReplyBody, page: Page) -> ReplyBody {
+fn rewrite_body(body: ReplyBody, page: PageRewriter) -> ReplyBody {
     let pieces = futures_util::stream::unfold(Some((body, page)), |state| async move {
         let (mut body, mut page) = state?;
         loop {
@@ -159,13 +166,13 @@ fn rewritten(body: ReplyBody, page: Page) -> ReplyBody {
 
 /// `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`; all parts except the name may be empty.
 #[derive(Debug, PartialEq, Eq)]
-struct Name<'a> {
+struct ProxyName<'a> {
     https: bool,
     name: &'a str,
     port: &'a str,
 }
 
-impl<'a> Name<'a> {
+impl<'a> ProxyName<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let parts: Vec<&str> = text.split(':').collect();
         let (scheme, name, port) = match *parts {
@@ -187,7 +194,7 @@ fn address_of(pod: &Value) -> &str {
 
 /// Errors: 400 for the address of a machine instead of a pod, because a pod's status could name one of the server's
 /// own.
-fn checked(address: &str, port: u16) -> Result<Address, Status> {
+fn validate_address(address: &str, port: u16) -> Result<Address, Status> {
     let allowed = match address.parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(IpAddr::V4(ip)) => {
             !(ip.is_unspecified() || ip.is_loopback() || ip.is_link_local() || ip.is_multicast() || ip.is_broadcast())
@@ -203,26 +210,31 @@ fn checked(address: &str, port: u16) -> Result<Address, Status> {
     Ok(Address { host: address.to_owned(), port })
 }
 
-fn pod_address(machinery: &Machinery, namespace: &str, name: &Name<'_>) -> Result<Address, Status> {
+fn pod_address(machinery: &Machinery, namespace: &str, name: &ProxyName<'_>) -> Result<Address, Status> {
     let pod = locate::pod(machinery, namespace, name.name)?;
     let containers = pod.path(&["spec", "containers"]).and_then(Value::as_list).unwrap_or_default();
     let mut declared = containers.iter().filter_map(|container| container.path(&["ports"])?.as_list()?.first());
     let declared = || declared.next()?.path(&["containerPort"])?.as_i64().and_then(|port| port.try_into().ok());
     let port = match name.port {
-        "" => declared_or_usual(declared, name.https),
+        "" => port_or_default(declared, name.https),
         port => port.parse().map_err(|_| {
             let why = format!("dial tcp: lookup tcp/{port}: unknown port");
             failure(503, format!("error trying to reach service: {why}"))
         })?,
     };
-    checked(address_of(&pod), port)
+    validate_address(address_of(&pod), port)
 }
 
-fn declared_or_usual(declared: impl FnOnce() -> Option<u16>, https: bool) -> u16 {
+fn port_or_default(declared: impl FnOnce() -> Option<u16>, https: bool) -> u16 {
     declared().unwrap_or(if https { 443 } else { 80 })
 }
 
-fn service_address(machinery: &Machinery, namespace: &str, asked: &str, name: &Name<'_>) -> Result<Address, Status> {
+fn service_address(
+    machinery: &Machinery,
+    namespace: &str,
+    asked: &str,
+    name: &ProxyName<'_>,
+) -> Result<Address, Status> {
     let found = locate::backends(machinery, namespace, asked, (name.name, name.port))?;
     // Only connect to pods, because an Endpoints object may contain any other address.
     let is_pod = |address: &Value| {
@@ -231,11 +243,11 @@ fn service_address(machinery: &Machinery, namespace: &str, asked: &str, name: &N
                 .read("", "pods", namespace, address.str_at(&["targetRef", "name"]))
                 .is_some_and(|pod| address_of(&pod) == address.str_at(&["ip"]))
     };
-    let turn = locate::turn();
+    let turn = locate::next_round_robin();
     let chosen = (0..found.len()).map(|at| &found[(turn + at) % found.len()]).find(|(address, _)| is_pod(address));
     let (address, port) =
         chosen.ok_or_else(|| Status::unavailable(format!("no endpoints available for service {asked:?}")))?;
-    checked(address.str_at(&["ip"]), *port)
+    validate_address(address.str_at(&["ip"]), *port)
 }
 
 #[cfg(test)]
@@ -244,13 +256,13 @@ mod tests {
 
     #[test]
     fn names_may_have_a_scheme_and_a_port() {
-        let name = |https, name, port| Some(Name { https, name, port });
-        assert_eq!(Name::parse("a"), name(false, "a", ""));
-        assert_eq!(Name::parse("a:80"), name(false, "a", "80"));
-        assert_eq!(Name::parse("https:a:"), name(true, "a", ""));
-        assert_eq!(Name::parse("http:a:web"), name(false, "a", "web"));
+        let name = |https, name, port| Some(ProxyName { https, name, port });
+        assert_eq!(ProxyName::parse("a"), name(false, "a", ""));
+        assert_eq!(ProxyName::parse("a:80"), name(false, "a", "80"));
+        assert_eq!(ProxyName::parse("https:a:"), name(true, "a", ""));
+        assert_eq!(ProxyName::parse("http:a:web"), name(false, "a", "web"));
         for wrong in ["", ":80", "ftp:a:21", "a:b:c:d"] {
-            assert_eq!(Name::parse(wrong), None, "{wrong}");
+            assert_eq!(ProxyName::parse(wrong), None, "{wrong}");
         }
     }
 
@@ -259,8 +271,8 @@ mod tests {
         for refused in
             ["", "127.0.0.1", "0.0.0.0", "169.254.169.254", "224.0.0.1", "::1", "::ffff:127.0.0.1", "fe80::1", "x"]
         {
-            assert_eq!(checked(refused, 80).expect_err(refused).message, "address not allowed");
+            assert_eq!(validate_address(refused, 80).expect_err(refused).message, "address not allowed");
         }
-        assert_eq!(checked("10.0.0.7", 80).expect("a pod's").to_string(), "10.0.0.7:80");
+        assert_eq!(validate_address("10.0.0.7", 80).expect("a pod's").to_string(), "10.0.0.7:80");
     }
 }

@@ -25,7 +25,7 @@ use crate::wire::reply::Reply;
 use crate::wire::upgrade::{self, Socket};
 
 /// Maximum size of a kubelet's Status: an exit code or one sentence.
-const VERDICT_BYTES_MAX: usize = 16 << 10;
+const STATUS_BYTES_MAX: usize = 16 << 10;
 
 pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgrade>) -> Result<Reply, Status> {
     let verb = target.info.subresource.as_ref();
@@ -91,38 +91,38 @@ async fn translate(
 ) {
     let version = (HeaderName::from_static("x-stream-protocol-version"), HeaderValue::from_static("v4.channel.k8s.io"));
     match kubelets.upgrade(node, path, &[version]).await {
-        Ok((backend, _)) => carry(socket, backend, protocol, streams).await,
+        Ok((backend, _)) => relay(socket, backend, protocol, streams).await,
         Err(status) => {
             // The connection is already a WebSocket, so report the failure like an exit code.
             let words = format!("Internal error occurred: {}", status.message);
             let text = if protocol.has_status() { failure_status(&words) } else { words };
             // The client may already be gone.
             let _ = socket.send(message(protocol.encode(channel::ERROR, text.as_bytes()))).await;
-            let _ = socket.send(upgrade::goodbye()).await;
+            let _ = socket.send(upgrade::close_message()).await;
         }
     }
 }
 
 /// The kubelet's streams by channel.
-struct Opened {
+struct ExecStreams {
     protocol: Protocol,
     streams: Vec<(u8, StreamId)>,
     /// The kubelet always uses v4. For older clients, its Status is collected and converted to plain text.
     verdict: Mutex<BytesMut>,
 }
 
-impl Opened {
+impl ExecStreams {
     fn stream(&self, channel: u8) -> Option<StreamId> {
         self.streams.iter().find(|(known, _)| *known == channel).map(|(_, stream)| *stream)
     }
 }
 
-impl Channels for Opened {
+impl Channels for ExecStreams {
     fn feed(&self, session: &mut Session, input: Input) {
         match input {
             Input::Data(channel, data) if channel == channel::STDIN || channel == channel::RESIZE => {
                 if let Some(stream) = self.stream(channel) {
-                    session.data(stream, &data);
+                    session.send_data(stream, &data);
                 }
             }
             Input::Close(channel) => {
@@ -138,7 +138,7 @@ impl Channels for Opened {
         let (channel, _) = *self.streams.iter().find(|(_, known)| *known == stream)?;
         if channel == channel::ERROR && !self.protocol.has_status() {
             let mut verdict = self.verdict.lock();
-            let room = VERDICT_BYTES_MAX - verdict.len();
+            let room = STATUS_BYTES_MAX - verdict.len();
             verdict.extend_from_slice(&data[..data.len().min(room)]);
             return None;
         }
@@ -146,14 +146,14 @@ impl Channels for Opened {
     }
 
     fn last(&self) -> Option<Output> {
-        let words = plain_words(&self.verdict.lock())?;
+        let words = legacy_error_text(&self.verdict.lock())?;
         Some(self.protocol.encode(channel::ERROR, words.as_bytes()))
     }
 }
 
-async fn carry(socket: Socket, backend: Upgraded, protocol: Protocol, streams: Streams) {
+async fn relay(socket: Socket, backend: Upgraded, protocol: Protocol, streams: Streams) {
     let mut session = Session::new(Role::Client);
-    let mut opened = Opened { protocol, streams: Vec::new(), verdict: Mutex::default() };
+    let mut opened = ExecStreams { protocol, streams: Vec::new(), verdict: Mutex::default() };
     for (kind, channel) in streams.types() {
         if let Some(stream) = session.open(&Headers::from([("streamtype", kind)])) {
             opened.streams.push((channel, stream));
@@ -162,12 +162,12 @@ async fn carry(socket: Socket, backend: Upgraded, protocol: Protocol, streams: S
     // Done when the kubelet has closed all streams that it writes to.
     let read = |channel: u8| !matches!(channel, channel::STDIN | channel::RESIZE);
     let writing = opened.streams.iter().filter(|(channel, _)| read(*channel)).map(|(_, stream)| *stream).collect();
-    channels::carry((socket, protocol), (backend, session), &opened, Vec::new(), writing).await;
+    channels::relay((socket, protocol), (backend, session), &opened, Vec::new(), writing).await;
 }
 
 /// The text on the error channel in protocols before v4: empty for a success, else the message of the Status. Anything
 /// that is not a Status is passed on unchanged.
-fn plain_words(status: &[u8]) -> Option<String> {
+fn legacy_error_text(status: &[u8]) -> Option<String> {
     if status.is_empty() {
         return None;
     }
@@ -183,11 +183,11 @@ mod tests {
 
     #[test]
     fn old_protocols_hear_of_failures_only() {
-        assert_eq!(plain_words(b""), None);
-        assert_eq!(plain_words(knarr_stream::remotecommand::exit_status(0).as_bytes()), None);
-        let failed = plain_words(knarr_stream::remotecommand::exit_status(7).as_bytes());
+        assert_eq!(legacy_error_text(b""), None);
+        assert_eq!(legacy_error_text(knarr_stream::remotecommand::exit_status(0).as_bytes()), None);
+        let failed = legacy_error_text(knarr_stream::remotecommand::exit_status(7).as_bytes());
         assert_eq!(failed.as_deref(), Some("command terminated with non-zero exit code: exit status 7"));
-        assert_eq!(plain_words(b"no JSON").as_deref(), Some("no JSON"));
+        assert_eq!(legacy_error_text(b"no JSON").as_deref(), Some("no JSON"));
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::query::Query;
 use crate::wire::upgrade::Socket;
 
 /// The supported subprotocols.
-pub const SPOKEN: [Protocol; 2] = [Protocol::V4, Protocol::V4Base64];
+pub const PROTOCOLS: [Protocol; 2] = [Protocol::V4, Protocol::V4Base64];
 /// Maximum number of ports in one request; each has two channels.
 const PORTS_MAX: usize = CHANNELS_MAX as usize / 2;
 
@@ -42,19 +42,19 @@ pub fn ports(query: &Query<'_>) -> Result<Vec<u16>, Status> {
 }
 
 /// A port's two streams.
-struct Pair {
+struct PortStreams {
     data: StreamId,
     error: StreamId,
     port: u16,
 }
 
 /// The port at index i uses the channels 2i and 2i + 1.
-struct Pairs {
+struct ForwardedPorts {
     protocol: Protocol,
-    pairs: Vec<Pair>,
+    pairs: Vec<PortStreams>,
 }
 
-impl Pairs {
+impl ForwardedPorts {
     fn open(session: &mut Session, protocol: Protocol, ports: &[u16]) -> Self {
         let mut pairs = Vec::with_capacity(ports.len());
         for (request, port) in ports.iter().enumerate() {
@@ -67,7 +67,7 @@ impl Pairs {
             if let (Some(error), Some(data)) = (open("error"), open("data")) {
                 // We send nothing on it.
                 session.finish(error);
-                pairs.push(Pair { data, error, port: *port });
+                pairs.push(PortStreams { data, error, port: *port });
             }
         }
         Self { protocol, pairs }
@@ -80,13 +80,13 @@ impl Pairs {
     }
 }
 
-impl Channels for Pairs {
+impl Channels for ForwardedPorts {
     fn feed(&self, session: &mut Session, input: Input) {
         if let Input::Data(channel, data) = input
             && channel % 2 == 0
             && let Some(pair) = self.pairs.get(usize::from(channel / 2))
         {
-            session.data(pair.data, &data);
+            session.send_data(pair.data, &data);
         }
     }
 
@@ -99,11 +99,11 @@ impl Channels for Pairs {
 }
 
 /// Forwards data until the kubelet has closed every port's data stream, or either side is gone.
-pub async fn carry(socket: Socket, backend: Upgraded, protocol: Protocol, ports: &[u16]) {
+pub async fn relay(socket: Socket, backend: Upgraded, protocol: Protocol, ports: &[u16]) {
     let mut session = Session::new(Role::Client);
-    let pairs = Pairs::open(&mut session, protocol, ports);
+    let pairs = ForwardedPorts::open(&mut session, protocol, ports);
     let writing = pairs.pairs.iter().map(|pair| pair.data).collect();
-    channels::carry((socket, protocol), (backend, session), &pairs, pairs.greeting(), writing).await;
+    channels::relay((socket, protocol), (backend, session), &pairs, pairs.greeting(), writing).await;
 }
 
 #[cfg(test)]

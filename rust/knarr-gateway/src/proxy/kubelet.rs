@@ -97,7 +97,7 @@ impl Kubelets {
         };
         if response.status() != http::StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status().as_u16();
-            let text = text_of(response).await;
+            let text = read_error_message(response).await;
             return Err(failure(code, format!("unable to upgrade connection: {text}")));
         }
         let answered = response.headers().clone();
@@ -116,7 +116,7 @@ pub fn request(method: Method, to: &Address, path: &str) -> Result<Request<Outgo
 }
 
 /// The message in a kubelet's error response.
-pub async fn text_of(response: Response<Incoming>) -> String {
+pub async fn read_error_message(response: Response<Incoming>) -> String {
     let body = http_body_util::Limited::new(response.into_body(), ERROR_BYTES_MAX);
     match body.collect().await {
         Ok(collected) => String::from_utf8_lossy(&collected.to_bytes()).trim_end().to_owned(),

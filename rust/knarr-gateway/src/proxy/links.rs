@@ -51,7 +51,7 @@ pub struct Links {
 
 impl Links {
     /// The rewritten URL; None if no change is needed.
-    pub fn moved(&self, url: &str) -> Option<String> {
+    pub fn rewrite(&self, url: &str) -> Option<String> {
         let (scheme, rest) = match url.split_once("://") {
             Some((scheme, rest)) if scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()) => {
                 (&url[..scheme.len() + 1], Some(rest))
@@ -73,14 +73,14 @@ impl Links {
 }
 
 /// Rewrites a page as it arrives, in pieces of any size.
-pub struct Page {
+pub struct PageRewriter {
     links: Links,
     pending: BytesMut,
     /// The end of the current raw text: `</script`, `-->`.
     raw_until: Option<Vec<u8>>,
 }
 
-impl Page {
+impl PageRewriter {
     pub fn new(links: Links) -> Self {
         Self { links, pending: BytesMut::new(), raw_until: None }
     }
@@ -148,7 +148,7 @@ impl Page {
         for (attribute, value) in attributes(&tag, name_end) {
             let named = urls.iter().any(|url| attribute.eq_ignore_ascii_case(url.as_bytes()));
             let text = std::str::from_utf8(&tag[value.clone()]).ok().filter(|_| named);
-            if let Some(moved) = text.and_then(|text| self.links.moved(text)) {
+            if let Some(moved) = text.and_then(|text| self.links.rewrite(text)) {
                 out.extend_from_slice(&tag[passed..value.start]);
                 out.extend_from_slice(moved.as_bytes());
                 passed = value.end;
@@ -223,7 +223,7 @@ mod tests {
             ("https://api:6443/a", Some("https://api:6443/p/proxy/a")),
             ("https://elsewhere/a", None),
         ] {
-            assert_eq!(links().moved(url).as_deref(), moved, "{url}");
+            assert_eq!(links().rewrite(url).as_deref(), moved, "{url}");
         }
     }
 
@@ -234,7 +234,7 @@ mod tests {
         let wanted = r#"<!DOCTYPE html><!-- <a href="/no"> --><A class=x HREF='/p/proxy/a' >t</a><img src=/p/proxy/b><img alt="a > b" src="/p/proxy/c"/>
             <script src="/p/proxy/s">if (a<b) "<a href='/no'>"</script><p title="/no">a < b</p><a href>x</a><a href="#;
         for size in 1..page.len() {
-            let mut passing = Page::new(links());
+            let mut passing = PageRewriter::new(links());
             let mut out = Vec::new();
             for piece in page.as_bytes().chunks(size) {
                 out.extend_from_slice(&passing.feed(piece));
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn what_never_ends_is_passed_on() {
-        let mut passing = Page::new(links());
+        let mut passing = PageRewriter::new(links());
         let long = format!("<a title=\"{}", "x".repeat(TAG_BYTES_MAX));
         assert!(passing.feed(long.as_bytes()).len() > TAG_BYTES_MAX);
     }

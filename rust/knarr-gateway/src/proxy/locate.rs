@@ -25,7 +25,7 @@ impl std::fmt::Display for Address {
 }
 
 /// Rotates through the pods of a Service.
-pub fn turn() -> usize {
+pub fn next_round_robin() -> usize {
     static TURN: AtomicUsize = AtomicUsize::new(0);
     TURN.fetch_add(1, Ordering::Relaxed)
 }
@@ -39,13 +39,13 @@ pub fn service(machinery: &Machinery, namespace: &str, name: &str, port: u16) ->
     }
     if machinery.read("", "endpoints", namespace, name).is_none() {
         let found = slice_addresses(machinery, &service, port);
-        let chosen = found.get(turn() % found.len().max(1)).cloned();
+        let chosen = found.get(next_round_robin() % found.len().max(1)).cloned();
         return chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"));
     }
     let port = port.to_string();
     let found = backends(machinery, namespace, name, (name, &port));
     let found = found.map_err(|status| status.message)?;
-    let chosen = found.get(turn() % found.len().max(1));
+    let chosen = found.get(next_round_robin() % found.len().max(1));
     let (address, port) = chosen.ok_or_else(|| format!("no endpoints available for service {name:?}"))?;
     Ok(Address { host: address.str_at(&["ip"]).to_owned(), port: *port })
 }

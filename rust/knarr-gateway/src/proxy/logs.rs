@@ -41,16 +41,16 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>) -> Result<Reply, Stat
             answer.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
             Ok(answer)
         }
-        400 => Err(Status::bad_request(kubelet::text_of(response).await)),
-        500 => Err(Status::internal(kubelet::text_of(response).await)),
+        400 => Err(Status::bad_request(kubelet::read_error_message(response).await)),
+        500 => Err(Status::internal(kubelet::read_error_message(response).await)),
         404 => {
-            let text = kubelet::text_of(response).await;
+            let text = kubelet::read_error_message(response).await;
             let mut status = Status::not_found(knarr_machinery::Resource { group: "", plural: "pods/log" }, name);
             status.message = format!("the server could not find the requested resource ( pods/log {name})");
             Err(status.with_cause("UnexpectedServerResponse", text, ""))
         }
         code => {
-            let text = kubelet::text_of(response).await;
+            let text = kubelet::read_error_message(response).await;
             Err(failure(code, format!("the server responded with the status code {code}: {text}")))
         }
     }

@@ -74,5 +74,5 @@ pub(crate) async fn answer(gateway: &Gateway, target: Target<'_>, body: Upload, 
 
 /// The protocol that the client requests. Errors: 400 if it requests none.
 fn upgrade_wanted<'a>(target: &Target<'a>) -> Result<&'a str, Status> {
-    upgrade::wanted(&target.parts.headers).ok_or_else(|| Status::bad_request("Upgrade request required"))
+    upgrade::requested_protocol(&target.parts.headers).ok_or_else(|| Status::bad_request("Upgrade request required"))
 }

@@ -34,7 +34,7 @@ const HOP_BY_HOP: [&str; 9] = [
     "upgrade",
 ];
 /// Headers between the client and us: its token, and the accepted encodings if we read the response too.
-const OURS: [HeaderName; 3] = [AUTHORIZATION, HOST, ACCEPT_ENCODING];
+const NOT_FORWARDED: [HeaderName; 3] = [AUTHORIZATION, HOST, ACCEPT_ENCODING];
 
 /// The target of a forwarded request.
 pub struct Backend<'a> {
@@ -56,11 +56,11 @@ pub async fn forward(
 ) -> Result<Reply, Status> {
     let mut request = Request::builder().method(target.parts.method.clone()).uri(&backend.path);
     for (name, value) in end_to_end(&target.parts.headers) {
-        if !OURS.contains(name) && !name.as_str().starts_with("impersonate-") {
+        if !NOT_FORWARDED.contains(name) && !name.as_str().starts_with("impersonate-") {
             request = request.header(name, value);
         }
     }
-    let wanted = upgrade::wanted(&target.parts.headers);
+    let wanted = upgrade::requested_protocol(&target.parts.headers);
     if let Some(protocol) = wanted {
         request = request.header(CONNECTION, "Upgrade").header(UPGRADE, protocol);
     }
@@ -82,7 +82,7 @@ pub async fn relay(
             let backend =
                 hyper::upgrade::on(response).await.map_err(|error| failure(502, format!("error proxying: {error}")))?;
             crate::audit::spawn_stream(splice(client, backend));
-            upgrade::switching(wanted.unwrap_or_default())
+            upgrade::switching_protocols(wanted.unwrap_or_default())
         }
         (code, _) => {
             let body = response.into_body().map_err(|error| -> BodyError { error.into() });
@@ -120,7 +120,7 @@ pub async fn pass_upgrade(
         target.parts.headers.get_all(&version).iter().map(|value| (version.clone(), value.clone())).collect();
     let (backend, answered) = gateway.kubelets.load_full().upgrade(address, path, &headers).await?;
     crate::audit::spawn_stream(splice(client, backend));
-    let mut answer = upgrade::switching("SPDY/3.1");
+    let mut answer = upgrade::switching_protocols("SPDY/3.1");
     for value in answered.get_all(&version) {
         answer.headers_mut().append(&version, value.clone());
     }

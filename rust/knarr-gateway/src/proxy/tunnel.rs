@@ -37,7 +37,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
     }
     let offers = upgrade::subprotocols(&target.parts.headers);
     let channels =
-        || offers.iter().find_map(|offer| forward::SPOKEN.into_iter().find(|known| known.as_str() == *offer));
+        || offers.iter().find_map(|offer| forward::PROTOCOLS.into_iter().find(|known| known.as_str() == *offer));
     let (subprotocol, channels) = match channels() {
         _ if offers.contains(&SUBPROTOCOL) => (SUBPROTOCOL, None),
         Some(protocol) => (protocol.as_str(), Some((protocol, forward::ports(target.query)?))),
@@ -46,7 +46,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
             return Err(Status::bad_request(format!(
                 "unable to negotiate protocol: client supports [{}], server accepts [{SUBPROTOCOL} {}]",
                 offers.join(" "),
-                forward::SPOKEN.map(Protocol::as_str).join(" ")
+                forward::PROTOCOLS.map(Protocol::as_str).join(" ")
             )));
         }
     };
@@ -62,8 +62,8 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
     crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::websocket(client).await {
             match channels {
-                None => carry(socket, backend).await,
-                Some((protocol, ports)) => forward::carry(socket, backend, protocol, &ports).await,
+                None => relay(socket, backend).await,
+                Some((protocol, ports)) => forward::relay(socket, backend, protocol, &ports).await,
             }
         }
     });
@@ -71,7 +71,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
 }
 
 /// Both directions run at the same time, each at its reader's speed. If one ends, both end.
-async fn carry(socket: Socket, backend: Upgraded) {
+async fn relay(socket: Socket, backend: Upgraded) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut from_kubelet, mut to_kubelet) = tokio::io::split(TokioIo::new(backend));
     let upwards = async {
@@ -101,7 +101,7 @@ async fn carry(socket: Socket, backend: Upgraded) {
             }
         }
         // The client may have disconnected already.
-        let _ = to_client.send(upgrade::goodbye()).await;
+        let _ = to_client.send(upgrade::close_message()).await;
     };
     tokio::select! {
         () = upwards => {}

@@ -14,7 +14,7 @@ use knarr_watch::{WatchItem, Watcher};
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
-use crate::conn::coalescing::Company;
+use crate::conn::coalescing::PendingWrites;
 use crate::conn::connections::StreamGuard;
 use crate::limits::shares::Reservation;
 
@@ -48,7 +48,7 @@ pub enum ReplyBody {
     Many(VecDeque<Bytes>),
     Watch(Box<WatchBody>),
     /// Another body, which counts against the budget for unread responses.
-    Held(Held),
+    Budgeted(BudgetedBody),
     Stream(Pin<Box<dyn Body<Data = Bytes, Error = BodyError> + Send>>),
 }
 
@@ -75,12 +75,12 @@ impl ReplyBody {
             Self::Empty => Some(0),
             Self::One(bytes) => Some(bytes.len() as u64),
             Self::Many(chunks) => Some(chunks.iter().map(|chunk| chunk.len() as u64).sum()),
-            Self::Watch(_) | Self::Held(_) | Self::Stream(_) => None,
+            Self::Watch(_) | Self::Budgeted(_) | Self::Stream(_) => None,
         }
     }
 
     /// Memory that the body needs until it has been read. For a watch, that is the size of its initial objects.
-    pub fn weight(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         match self {
             Self::Watch(watch) => watch.watcher.initial_bytes(),
             _ => self.len().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0),
@@ -96,7 +96,7 @@ impl ReplyBody {
         };
         match self {
             Self::One(bytes) => read(std::slice::from_ref(bytes)),
-            Self::Held(held) => {
+            Self::Budgeted(held) => {
                 let chunks = held.load.lock().as_ref().map(|load| of(&load.body));
                 read(&chunks.unwrap_or_default())
             }
@@ -113,7 +113,7 @@ impl ReplyBody {
                 watch.guard.busy = watch.guard.busy.take().or(guard.busy);
                 watch.guard.trail = watch.guard.trail.take().or(guard.trail);
             }
-            Self::Held(held) => {
+            Self::Budgeted(held) => {
                 if let Some(load) = held.load.lock().as_mut() {
                     load.body.keep(guard);
                 }
@@ -132,7 +132,7 @@ impl ReplyBody {
     pub fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         match self {
             Self::Watch(watch) => return watch.next(cx),
-            Self::Held(held) => return held.poll(cx, ReplyBody::poll_piece).map(|piece| piece.ok().flatten()),
+            Self::Budgeted(held) => return held.poll(cx, ReplyBody::poll_piece).map(|piece| piece.ok().flatten()),
             _ => {}
         }
         loop {
@@ -167,7 +167,7 @@ impl Body for ReplyBody {
                 _ => chunks.pop_front(),
             },
             Self::Watch(watch) => return watch.poll(cx).map(|next| next.map(|bytes| Ok(Frame::data(bytes)))),
-            Self::Held(held) => {
+            Self::Budgeted(held) => {
                 let frame = held.poll(cx, |body, cx| Pin::new(body).poll_frame(cx));
                 return frame.map(|frame| frame.unwrap_or_else(|late| Some(Err(late))));
             }
@@ -190,20 +190,20 @@ impl Body for ReplyBody {
 }
 
 /// A body and its share of the budget for unread responses. It returns its share as soon as no large part is left.
-struct Load {
+struct ReservedBody {
     body: ReplyBody,
     room: Option<Reservation>,
 }
 
 /// A body that counts as unread. It is dropped at its time limit.
-pub struct Held {
-    load: Arc<Mutex<Option<Load>>>,
+pub struct BudgetedBody {
+    load: Arc<Mutex<Option<ReservedBody>>>,
     timer: AbortHandle,
 }
 
-impl Held {
+impl BudgetedBody {
     pub(crate) fn new(body: ReplyBody, room: Reservation, limit: Duration) -> Self {
-        let load = Arc::new(Mutex::new(Some(Load { body, room: Some(room) })));
+        let load = Arc::new(Mutex::new(Some(ReservedBody { body, room: Some(room) })));
         let late = load.clone();
         let timer = tokio::spawn(async move {
             tokio::time::sleep(limit).await;
@@ -229,8 +229,8 @@ impl Held {
         };
         let piece = std::task::ready!(poll(&mut load.body, cx));
         if let Some(room) = &load.room {
-            room.advance();
-            if load.body.weight() == 0 {
+            room.report_progress();
+            if load.body.memory_bytes() == 0 {
                 load.room = None;
             }
         }
@@ -238,7 +238,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for BudgetedBody {
     fn drop(&mut self) {
         self.timer.abort();
     }
@@ -246,7 +246,7 @@ impl Drop for Held {
 
 /// Metrics of all watches of a server.
 #[derive(Debug, Default)]
-pub struct WatchFigures {
+pub struct WatchMetrics {
     pub open: AtomicI64,
     pub frames: AtomicU64,
 }
@@ -258,13 +258,13 @@ pub struct WatchBody {
     /// Taken from the watcher, but too large to join.
     held: Option<Bytes>,
     ended: bool,
-    figures: Arc<WatchFigures>,
-    company: Company,
+    figures: Arc<WatchMetrics>,
+    company: PendingWrites,
     guard: StreamGuard,
 }
 
 impl WatchBody {
-    pub fn new(watcher: Watcher, figures: Arc<WatchFigures>, company: Company) -> Self {
+    pub fn new(watcher: Watcher, figures: Arc<WatchMetrics>, company: PendingWrites) -> Self {
         figures.open.fetch_add(1, Ordering::Relaxed);
         Self { watcher, held: None, ended: false, figures, company, guard: StreamGuard::default() }
     }
@@ -286,15 +286,15 @@ impl WatchBody {
                 self.figures.frames.fetch_add(1, Ordering::Relaxed);
                 match item {
                     WatchItem::Frame(bytes) => {
-                        self.company.other();
+                        self.company.add_urgent();
                         Poll::Ready(Some(bytes))
                     }
                     WatchItem::Bookmark(bytes) => {
-                        self.company.bookmark();
+                        self.company.add_bookmark();
                         Poll::Ready(Some(bytes))
                     }
                     WatchItem::End(bytes) => {
-                        self.company.other();
+                        self.company.add_urgent();
                         self.ended = true;
                         Poll::Ready(Some(bytes))
                     }

@@ -10,7 +10,7 @@ const TYPES: [(&str, Encoding); 3] = [
 ];
 
 /// The media types for a kind and a stream, in Kubernetes' words. suffix: parameters of each.
-fn offered(protobuf: bool, stream: bool, suffix: &str) -> String {
+fn supported_media_types(protobuf: bool, stream: bool, suffix: &str) -> String {
     let offered = TYPES.iter().filter(|(_, encoding)| match encoding {
         Encoding::Json => true,
         Encoding::Yaml => !stream,
@@ -40,13 +40,13 @@ pub fn accept(header: Option<&str>, verb: Verb, protobuf: bool) -> Result<Accept
         |media: String| media == "*/*" || media == "application/*" || TYPES.iter().any(|(name, _)| *name == media);
     if !header.split(',').map(media).any(known) {
         let streams = matches!(verb, Verb::List | Verb::Watch);
-        let mut all = offered(protobuf, false, "");
+        let mut all = supported_media_types(protobuf, false, "");
         if streams {
-            all = format!("{all}, {}", offered(protobuf, true, ";stream=watch"));
+            all = format!("{all}, {}", supported_media_types(protobuf, true, ";stream=watch"));
         }
         return Err(Status::no_such_representation(&all));
     }
-    Err(Status::not_acceptable(&offered(protobuf, stream, "")))
+    Err(Status::not_acceptable(&supported_media_types(protobuf, stream, "")))
 }
 
 /// Returns the `q` parameter in thousandths. It defaults to 1.0 if absent or invalid.
@@ -96,12 +96,13 @@ pub fn choose<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + 
     if header.is_empty() {
         return offers.clone().next().map(|_| 0);
     }
-    let mut clauses: Vec<(u16, String)> = header.split(',').map(|clause| (quality(clause), normal(clause))).collect();
+    let mut clauses: Vec<(u16, String)> =
+        header.split(',').map(|clause| (quality(clause), normalize_media_type(clause))).collect();
     clauses.sort_by_key(|(quality, _)| std::cmp::Reverse(*quality));
     clauses.iter().find_map(|(_, clause)| {
         let media = clause.split(';').next().unwrap_or_default();
         offers.clone().position(|offer| {
-            let offer = normal(offer);
+            let offer = normalize_media_type(offer);
             let plain = offer.split(';').next().unwrap_or_default();
             offer == *clause || media == "*/*" || (clause == media && plain == media) || media == "application/*"
         })
@@ -109,7 +110,7 @@ pub fn choose<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + 
 }
 
 /// A media type with its parameters sorted, without spaces, quality and charset.
-fn normal(text: &str) -> String {
+fn normalize_media_type(text: &str) -> String {
     let mut parts = text.split(';').map(|part| part.replace(' ', ""));
     let media = parts.next().unwrap_or_default();
     let mut rest: Vec<String> = parts.filter(|part| !part.starts_with("q=") && !part.starts_with("charset=")).collect();

@@ -24,7 +24,7 @@ thread_local! {
 }
 
 /// Marks a value that differs in every response as sensitive, which keeps it out of HTTP/2's header table.
-pub fn passing(mut value: HeaderValue) -> HeaderValue {
+pub fn never_indexed(mut value: HeaderValue) -> HeaderValue {
     value.set_sensitive(true);
     value
 }
@@ -35,7 +35,7 @@ pub fn date(now: WallTime) -> HeaderValue {
     DATE.with_borrow_mut(|(known, value)| {
         if *known != second {
             let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(second));
-            *value = passing(HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("")));
+            *value = never_indexed(HeaderValue::from_str(&text).unwrap_or(HeaderValue::from_static("")));
             *known = second;
         }
         value.clone()

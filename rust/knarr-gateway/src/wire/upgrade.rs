@@ -51,7 +51,7 @@ pub fn texts(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item 
 }
 
 /// The protocol of a requested upgrade (`websocket`, `SPDY/3.1`), if there is one.
-pub fn wanted(headers: &HeaderMap) -> Option<&str> {
+pub fn requested_protocol(headers: &HeaderMap) -> Option<&str> {
     texts(headers, CONNECTION)
         .any(|token| token.eq_ignore_ascii_case("upgrade"))
         .then(|| texts(headers, UPGRADE).next())?
@@ -64,7 +64,7 @@ pub fn bearer(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Removes tokens from the subprotocols, so that nothing after authentication sees them.
-pub fn forget_bearer(headers: &mut HeaderMap) {
+pub fn remove_bearer(headers: &mut HeaderMap) {
     if bearer(headers).is_none() {
         return;
     }
@@ -91,7 +91,7 @@ pub fn accept_websocket(headers: &HeaderMap, subprotocol: &str) -> Result<Reply,
     sha1.update(key.as_bytes());
     sha1.update(WEBSOCKET_GUID);
     let accept = STANDARD.encode(sha1.finish());
-    let mut reply = switching("websocket");
+    let mut reply = switching_protocols("websocket");
     let headers = reply.headers_mut();
     if let Ok(accept) = HeaderValue::from_str(&accept) {
         headers.insert(SEC_WEBSOCKET_ACCEPT, accept);
@@ -103,7 +103,7 @@ pub fn accept_websocket(headers: &HeaderMap, subprotocol: &str) -> Result<Reply,
 }
 
 /// A 101 to `protocol`.
-pub fn switching(protocol: &str) -> Reply {
+pub fn switching_protocols(protocol: &str) -> Reply {
     let mut reply = Reply::new(ReplyBody::Empty);
     *reply.status_mut() = http::StatusCode::SWITCHING_PROTOCOLS;
     reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("Upgrade"));
@@ -130,7 +130,7 @@ async fn limited_websocket(upgrade: OnUpgrade, bytes_max: usize) -> Result<Socke
 }
 
 /// The message that closes a WebSocket properly: Go's clients treat an end without code 1000 as a failure.
-pub fn goodbye() -> Message {
+pub fn close_message() -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Normal, reason: "".into() }))
 }
 
@@ -205,9 +205,9 @@ mod tests {
         headers.insert(UPGRADE, HeaderValue::from_static("websocket"));
         let reply = accept_websocket(&headers, "v5.channel.k8s.io").expect("a key");
         assert_eq!(reply.headers()[SEC_WEBSOCKET_ACCEPT], "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
-        assert_eq!(wanted(&headers), Some("websocket"));
+        assert_eq!(requested_protocol(&headers), Some("websocket"));
         headers.remove(CONNECTION);
-        assert_eq!(wanted(&headers), None);
+        assert_eq!(requested_protocol(&headers), None);
     }
 
     #[test]
@@ -217,10 +217,10 @@ mod tests {
         let offers = "base64url.bearer.authorization.k8s.io.YS5iLmM, base64.binary.k8s.io";
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(offers));
         assert_eq!(bearer(&headers).as_deref(), Some("a.b.c"));
-        forget_bearer(&mut headers);
+        remove_bearer(&mut headers);
         assert_eq!(subprotocols(&headers), ["base64.binary.k8s.io"]);
         headers.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("base64url.bearer.authorization.k8s.io.YQ"));
-        forget_bearer(&mut headers);
+        remove_bearer(&mut headers);
         assert!(!headers.contains_key(SEC_WEBSOCKET_PROTOCOL));
     }
 }

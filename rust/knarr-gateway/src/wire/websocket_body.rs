@@ -28,14 +28,14 @@ const PREFIX_BYTES: usize = 4;
 
 /// How bytes are converted to a message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Shape {
+enum Framing {
     Binary,
     Base64,
     Event,
     PrefixedEvent,
 }
 
-impl Shape {
+impl Framing {
     fn message(self, piece: Bytes) -> Message {
         match self {
             Self::Binary => Message::Binary(piece),
@@ -54,10 +54,10 @@ impl Shape {
 pub fn log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
     let offers = upgrade::subprotocols(headers);
     let chosen = offers.iter().find_map(|offer| [BINARY, BASE64].into_iter().find(|known| known == offer));
-    match (asked(headers, &reply), client, chosen) {
-        (true, Some(client), Some(BASE64)) => switched(headers, client, reply, BASE64, Shape::Base64),
-        (true, Some(client), Some(protocol)) => switched(headers, client, reply, protocol, Shape::Binary),
-        (true, Some(client), None) if offers.is_empty() => switched(headers, client, reply, "", Shape::Binary),
+    match (wants_websocket(headers, &reply), client, chosen) {
+        (true, Some(client), Some(BASE64)) => upgrade_reply(headers, client, reply, BASE64, Framing::Base64),
+        (true, Some(client), Some(protocol)) => upgrade_reply(headers, client, reply, protocol, Framing::Binary),
+        (true, Some(client), None) if offers.is_empty() => upgrade_reply(headers, client, reply, "", Framing::Binary),
         (true, Some(_), None) => {
             text(403, format!("requested protocol(s) are not supported: {offers:?}; supports [{BINARY} {BASE64}]"))
         }
@@ -67,21 +67,21 @@ pub fn log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Repl
 
 /// The response to a watch, over a WebSocket if requested and if the watch has started.
 pub fn watch(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
-    let (true, Some(client)) = (asked(headers, &reply), client) else { return reply };
+    let (true, Some(client)) = (wants_websocket(headers, &reply), client) else { return reply };
     let kind = reply.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let shape = if kind.contains("protobuf") { Shape::PrefixedEvent } else { Shape::Event };
+    let shape = if kind.contains("protobuf") { Framing::PrefixedEvent } else { Framing::Event };
     // The framing does not depend on the subprotocol, but a client that offers some expects one of them in the
     // response.
     let protocol = upgrade::subprotocols(headers).first().copied().unwrap_or_default().to_owned();
-    switched(headers, client, reply, &protocol, shape)
+    upgrade_reply(headers, client, reply, &protocol, shape)
 }
 
-fn asked(headers: &HeaderMap, reply: &Reply) -> bool {
+fn wants_websocket(headers: &HeaderMap, reply: &Reply) -> bool {
     reply.status() == http::StatusCode::OK
-        && upgrade::wanted(headers).is_some_and(|wanted| wanted.eq_ignore_ascii_case("websocket"))
+        && upgrade::requested_protocol(headers).is_some_and(|wanted| wanted.eq_ignore_ascii_case("websocket"))
 }
 
-fn switched(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str, shape: Shape) -> Reply {
+fn upgrade_reply(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str, shape: Framing) -> Reply {
     let answer = match upgrade::accept_websocket(headers, protocol) {
         Ok(answer) => answer,
         Err(refused) => return *refused,
@@ -89,17 +89,18 @@ fn switched(headers: &HeaderMap, client: OnUpgrade, reply: Reply, protocol: &str
     let body = reply.into_body();
     crate::audit::spawn_stream(async move {
         if let Ok(socket) = upgrade::one_way_websocket(client).await {
-            carry(socket, body, shape).await;
+            send_body(socket, body, shape).await;
         }
     });
     answer
 }
 
 /// Sends messages until the body ends or the client disconnects.
-async fn carry(socket: Socket, mut body: ReplyBody, shape: Shape) {
+async fn send_body(socket: Socket, mut body: ReplyBody, shape: Framing) {
     let (mut to_client, mut from_client) = socket.split();
     let downwards = async {
-        if matches!(shape, Shape::Binary | Shape::Base64) && to_client.send(shape.message(Bytes::new())).await.is_err()
+        if matches!(shape, Framing::Binary | Framing::Base64)
+            && to_client.send(shape.message(Bytes::new())).await.is_err()
         {
             return;
         }
@@ -109,7 +110,7 @@ async fn carry(socket: Socket, mut body: ReplyBody, shape: Shape) {
             }
         }
         // The client may already be gone.
-        let _ = to_client.send(upgrade::goodbye()).await;
+        let _ = to_client.send(upgrade::close_message()).await;
     };
     let leaving = async {
         while let Some(Ok(message)) = from_client.next().await
@@ -130,9 +131,9 @@ mod tests {
     #[test]
     fn bytes_become_the_messages_that_were_asked_for() {
         let bytes = Bytes::from_static(b"\0\0\0\x02ok");
-        assert_eq!(Shape::Binary.message(bytes.clone()), Message::Binary(bytes.clone()));
-        assert_eq!(Shape::Base64.message(bytes.clone()), Message::Text("AAAAAm9r".into()));
-        assert_eq!(Shape::PrefixedEvent.message(bytes), Message::Binary(Bytes::from_static(b"ok")));
-        assert_eq!(Shape::Event.message(Bytes::from_static(b"{}\n")), Message::Text("{}\n".into()));
+        assert_eq!(Framing::Binary.message(bytes.clone()), Message::Binary(bytes.clone()));
+        assert_eq!(Framing::Base64.message(bytes.clone()), Message::Text("AAAAAm9r".into()));
+        assert_eq!(Framing::PrefixedEvent.message(bytes), Message::Binary(Bytes::from_static(b"ok")));
+        assert_eq!(Framing::Event.message(Bytes::from_static(b"{}\n")), Message::Text("{}\n".into()));
     }
 }

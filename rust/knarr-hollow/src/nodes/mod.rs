@@ -21,7 +21,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use self::pods::Pods;
 use crate::Template;
 use crate::sample::{Failure, Sample, call, revision_in, send};
-use crate::watch::{Figures, Nobody, Watch, chance};
+use crate::watch::{NullListener, Watch, WatchStats, random_below};
 
 /// Maximum number of concurrent requests of all nodes, and of watches being opened.
 const CONCURRENCY_MAX: usize = 256;
@@ -36,7 +36,7 @@ const FIRST_ADDRESS: u32 = 0x0AF4_0002; // 10.244.0.2
 const STRATEGIC: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
 /// The properties of the nodes. In all texts `$N` is the node's number.
-pub struct Plan {
+pub struct NodeOptions {
     pub name: Template,
     /// Labels of its Lease: an object in JSON.
     pub labels: String,
@@ -70,13 +70,13 @@ impl Connection {
     }
 
     /// After a failover, tries the first master again later, as an agent's forwarder does.
-    fn plan_return(&self, (first, last): (u64, u64)) {
+    fn schedule_failback(&self, (first, last): (u64, u64)) {
         if !self.client.has_failed_over() || self.returning.swap(true, Ordering::Relaxed) {
             return;
         }
         let own = self.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(first * 1000 + chance((last - first) * 1000))).await;
+            tokio::time::sleep(Duration::from_millis(first * 1000 + random_below((last - first) * 1000))).await;
             let check = call(Method::GET, "/readyz".to_owned(), String::new(), TIMEOUT);
             if own.client.has_failed_over() && own.client.return_to_first(&check).await {
                 own.moved.notify_waiters();
@@ -102,20 +102,20 @@ impl Node {
     }
 
     /// Whether it has neither failed nor been deleted.
-    pub fn works(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         !self.silent.load(Ordering::Relaxed)
     }
 }
 
 pub(crate) struct Fleet {
-    pub plan: Plan,
-    pub room: Semaphore,
+    pub plan: NodeOptions,
+    pub permits: Semaphore,
     client: Client,
     /// One for each connection, most recently used last.
     clients: Mutex<VecDeque<Connection>>,
     watches: Vec<Arc<Template>>,
     nodes: RwLock<Vec<Arc<Node>>>,
-    figures: Arc<Figures>,
+    figures: Arc<WatchStats>,
     /// Microseconds by which the time of these nodes is ahead of the clock.
     ahead: AtomicI64,
     addresses: AtomicU32,
@@ -138,17 +138,17 @@ impl Drop for Nodes {
 
 impl Nodes {
     /// Must be called inside a runtime, which then renews the Leases.
-    pub fn new(client: Client, plan: Plan) -> Self {
-        let pods = plan.name.behind("/api/v1/pods?fieldSelector=spec.nodeName%3D");
+    pub fn new(client: Client, plan: NodeOptions) -> Self {
+        let pods = plan.name.with_prefix("/api/v1/pods?fieldSelector=spec.nodeName%3D");
         let watches = std::iter::once(pods).chain(plan.watches.iter().cloned()).map(Arc::new).collect();
         let fleet = Arc::new(Fleet {
             plan,
-            room: Semaphore::new(CONCURRENCY_MAX),
+            permits: Semaphore::new(CONCURRENCY_MAX),
             client,
             clients: Mutex::default(),
             watches,
             nodes: RwLock::default(),
-            figures: Arc::new(Figures::new(CONCURRENCY_MAX)),
+            figures: Arc::new(WatchStats::new(CONCURRENCY_MAX)),
             ahead: AtomicI64::new(0),
             addresses: AtomicU32::new(0),
             revision: AtomicU64::new(0),
@@ -158,7 +158,7 @@ impl Nodes {
         Self { fleet, heartbeat: Mutex::new(Some(heartbeat)) }
     }
 
-    pub fn figures(&self) -> &Figures {
+    pub fn stats(&self) -> &WatchStats {
         &self.fleet.figures
     }
 
@@ -167,7 +167,7 @@ impl Nodes {
     }
 
     /// The renewals since the last call; a sample's number is that of the node.
-    pub fn take(&self) -> Vec<Sample> {
+    pub fn take_samples(&self) -> Vec<Sample> {
         self.fleet.figures.samples.take()
     }
 
@@ -193,7 +193,7 @@ impl Nodes {
             }
             if fleet.plan.listed {
                 let nodes = fleet.nodes.read();
-                let added = nodes.iter().filter(|node| node.works() && node.watches.lock().is_empty());
+                let added = nodes.iter().filter(|node| node.is_running() && node.watches.lock().is_empty());
                 added.for_each(|node| fleet.open_watches(node));
             }
             outcome
@@ -219,14 +219,14 @@ impl Nodes {
     /// Makes this number of further nodes stop responding: no renewals, no watches, no reports. Returns how many did.
     pub fn fail(&self, count: usize) -> usize {
         let nodes = self.fleet.nodes.read();
-        let chosen: Vec<_> = nodes.iter().filter(|node| node.works()).take(count).collect();
+        let chosen: Vec<_> = nodes.iter().filter(|node| node.is_running()).take(count).collect();
         chosen.iter().for_each(|node| node.silence());
         chosen.len()
     }
 
     /// Restores all failed nodes.
     pub fn recover(&self) {
-        for node in self.fleet.nodes.read().iter().filter(|node| !node.works()) {
+        for node in self.fleet.nodes.read().iter().filter(|node| !node.is_running()) {
             node.silent.store(false, Ordering::Relaxed);
             self.fleet.open_watches(node);
         }
@@ -256,12 +256,12 @@ impl Node {
 }
 
 impl Fleet {
-    pub fn stopped(&self) -> bool {
+    pub fn is_stopped(&self) -> bool {
         self.stopped.load(Ordering::Relaxed)
     }
 
     /// A fake address for a pod.
-    pub fn address(&self) -> u32 {
+    pub fn next_pod_address(&self) -> u32 {
         let next = self.addresses.fetch_add(1, Ordering::Relaxed);
         0x0A00_0000 | (FIRST_ADDRESS.wrapping_add(next) & 0x00FF_FFFF)
     }
@@ -307,7 +307,7 @@ impl Fleet {
         if !self.plan.listed {
             self.open_watches(&node);
         }
-        if self.stopped() {
+        if self.is_stopped() {
             node.silence();
         }
         Ok(())
@@ -326,9 +326,9 @@ impl Fleet {
                 moved: Some(node.connection.moved.clone()),
             };
             let task = if at == 0 {
-                tokio::spawn(watch.hold(Pods::new(self.clone(), node.clone())))
+                tokio::spawn(watch.run(Pods::new(self.clone(), node.clone())))
             } else {
-                tokio::spawn(watch.hold(Nobody))
+                tokio::spawn(watch.run(NullListener))
             };
             watches.push(task.abort_handle());
         }
@@ -360,7 +360,7 @@ impl Fleet {
         let nodes = self.nodes.read();
         let to = *cursor + part.min(1.0) * nodes.len() as f64;
         let found = (cursor.ceil() as usize..to.ceil() as usize).map(|at| nodes[at % nodes.len()].clone());
-        let found = found.filter(|node| node.works()).collect();
+        let found = found.filter(|node| node.is_running()).collect();
         *cursor = if nodes.is_empty() { 0.0 } else { to % nodes.len() as f64 };
         found
     }
@@ -407,8 +407,8 @@ impl Fleet {
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
         node.renewing.store(false, Ordering::Relaxed);
-        node.connection.plan_return(self.plan.return_seconds);
-        let sample = Sample { number: node.number, again: false, began, took: began.elapsed(), outcome };
+        node.connection.schedule_failback(self.plan.return_seconds);
+        let sample = Sample { number: node.number, is_deletion: false, began, took: began.elapsed(), outcome };
         self.figures.samples.add(sample);
     }
 

@@ -122,7 +122,8 @@ impl Pods {
             "DELETED" => return self.stages.retain(|(known, _)| *known != uid),
             _ => return,
         }
-        let Some((stage, wait, work)) = next_step(&pod, self.fleet.plan.pod_start, || self.fleet.address()) else {
+        let Some((stage, wait, work)) = next_step(&pod, self.fleet.plan.pod_start, || self.fleet.next_pod_address())
+        else {
             return;
         };
         match self.stages.iter_mut().find(|(known, _)| *known == uid) {
@@ -208,11 +209,11 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
 /// Sends a write, and retries while the server is unavailable. Any other error means that the pod is gone or was
 /// replaced.
 async fn write(fleet: &Fleet, node: &Node, work: PodWrite) {
-    while node.works() && !fleet.stopped() {
+    while node.is_running() && !fleet.is_stopped() {
         let call = request(&work, &fleet.now(), node.number);
         let sent = {
             // The semaphore is never closed.
-            let _permit = fleet.room.acquire().await;
+            let _permit = fleet.permits.acquire().await;
             send(node.client(), &call).await
         };
         match sent {

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use knarr_base::BorrowedFuture;
-use knarr_dns::{Answer, Index, Transport, Upstreams, answer, joined, relayed, server_failure};
+use knarr_dns::{Answer, Index, Transport, Upstreams, answer, fit_upstream_response, join_upstream, server_failure};
 use parking_lot::RwLock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -80,7 +80,10 @@ impl DnsServer {
             let datagrams = UdpSocket::bind(address).await?;
             socket2::SockRef::from(&datagrams).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
             let streams = TcpListener::bind(datagrams.local_addr()?).await?;
-            tokio::spawn(run_until_stopped(self.stop.subscribe(), serve_datagrams(self.shared.clone(), Arc::new(datagrams))));
+            tokio::spawn(run_until_stopped(
+                self.stop.subscribe(),
+                serve_datagrams(self.shared.clone(), Arc::new(datagrams)),
+            ));
             tokio::spawn(run_until_stopped(self.stop.subscribe(), serve_streams(self.shared.clone(), streams)));
             Ok(())
         })
@@ -201,11 +204,11 @@ impl Shared {
         let _slot = self.forwarding.take(client)?;
         match incomplete {
             Answer::Chase { reply, question, bytes_max } => match self.ask_upstream(&question, transport).await {
-                Some(more) => Some(joined(&reply, &more, bytes_max)),
+                Some(more) => Some(join_upstream(&reply, &more, bytes_max)),
                 None => Some(reply),
             },
             _ => match self.ask_upstream(query, transport).await {
-                Some(reply) => Some(relayed(query, reply, transport)),
+                Some(reply) => Some(fit_upstream_response(query, reply, transport)),
                 None => server_failure(query, transport),
             },
         }

@@ -30,7 +30,7 @@ impl Addresses {
     }
 
     /// The address at which a member is reached.
-    pub fn of<'a>(&'a self, member: &'a Member) -> &'a str {
+    pub fn resolve<'a>(&'a self, member: &'a Member) -> &'a str {
         self.0.get(&member.id).map_or(&member.address, |moved| &moved.address)
     }
 
@@ -45,7 +45,7 @@ impl Addresses {
             Some(member) => {
                 member.address != moved.address && moved.replaces.as_ref().is_none_or(|old| *old == member.address)
             }
-            None => !membership.removed(*id),
+            None => !membership.was_removed(*id),
         });
     }
 
@@ -53,7 +53,7 @@ impl Addresses {
     pub fn next_change(&self, membership: &Membership) -> Option<Change> {
         self.0.iter().filter(|(_, moved)| moved.replaces.is_none()).find_map(|(id, moved)| {
             let member = membership.get(*id).filter(|member| member.voter && member.address != moved.address)?;
-            Some(Change::Describe(Member { address: moved.address.clone(), ..member.clone() }))
+            Some(Change::Update(Member { address: moved.address.clone(), ..member.clone() }))
         })
     }
 }

@@ -31,7 +31,7 @@ async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result
     let connect = || async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        super::notice_silence(&stream)?;
+        super::enable_keepalive(&stream)?;
         Ok(stream)
     };
     let open = async {
@@ -47,7 +47,7 @@ async fn dial(context: &Context, to: MemberId, address: &str) -> std::io::Result
 }
 
 /// Sends messages to a member until its route is dropped.
-pub async fn carry(context: Arc<Context>, to: MemberId, address: String, mut messages: mpsc::Receiver<Vec<u8>>) {
+pub async fn run_route(context: Arc<Context>, to: MemberId, address: String, mut messages: mpsc::Receiver<Vec<u8>>) {
     let mut pause = PAUSE_MIN;
     let mut failures = 0;
     loop {
@@ -55,7 +55,7 @@ pub async fn carry(context: Arc<Context>, to: MemberId, address: String, mut mes
             Ok(Connection { stream, trust }) => {
                 let connected = std::time::Instant::now();
                 let (reader, writer) = tokio::io::split(stream);
-                let writing = trust.limit(async { Ok(write_messages(writer, &mut messages).await) });
+                let writing = trust.run_while_trusted(async { Ok(write_messages(writer, &mut messages).await) });
                 let log_recovery = async {
                     tokio::time::sleep(PAUSE_MAX).await;
                     if std::mem::take(&mut failures) >= OUTAGE_FAILURES {
@@ -131,7 +131,7 @@ fn close_reason(refusal: Option<Refusal>) -> &'static str {
 }
 
 /// Sends a snapshot file in pieces, over a separate connection, then the message that offers it.
-pub async fn carry_file(
+pub async fn send_snapshot(
     context: Arc<Context>,
     to: MemberId,
     address: String,
@@ -140,7 +140,7 @@ pub async fn carry_file(
     failed: Arc<AtomicBool>,
 ) {
     let result = match dial(&context, to, &address).await {
-        Ok(Connection { stream, trust }) => trust.limit(send_file(stream, &message, file)).await,
+        Ok(Connection { stream, trust }) => trust.run_while_trusted(send_file(stream, &message, file)).await,
         Err(error) => Err(error),
     };
     let failed_before = failed.swap(result.is_err(), Ordering::Relaxed);
@@ -149,7 +149,7 @@ pub async fn carry_file(
         Err(_) if failed_before => {}
         Err(error) => warn!(member = context.member.0, peer = to.0, address, %error, "cannot send a snapshot"),
     }
-    (context.inbox)(Input::Sent(to, result.is_ok()));
+    (context.inbox)(Input::SnapshotSent(to, result.is_ok()));
 }
 
 async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dyn File>) -> std::io::Result<()> {
@@ -174,7 +174,7 @@ async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dy
     frame::write(&mut stream, frame::MESSAGE, message).await?;
     stream.flush().await?;
     match frame::read(&mut stream).await? {
-        (frame::TAKEN, _) => Ok(()),
+        (frame::SNAPSHOT_ACK, _) => Ok(()),
         _ => Err(std::io::ErrorKind::InvalidData.into()),
     }
 }

@@ -16,7 +16,7 @@ pub const REFUSAL: u8 = 2;
 pub const MESSAGE: u8 = 3;
 pub const PIECE: u8 = 4;
 /// An empty response to a snapshot: it was processed.
-pub const TAKEN: u8 = 5;
+pub const SNAPSHOT_ACK: u8 = 5;
 
 /// Either end of a connection, with or without TLS.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use knarr_base::MemberId;
-use knarr_raft::{Hello, Incoming, Piece, Refusal};
+use knarr_raft::{Hello, Piece, Refusal, SnapshotReceiver};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::io::AsyncWriteExt;
@@ -41,12 +41,12 @@ pub async fn accept(context: Arc<Context>, listener: TcpListener) {
 async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) {
     // Detect callers whose host was cut off. Otherwise they would count as connected forever, and nobody would notice
     // when they disconnect later.
-    let _ = stream.set_nodelay(true).and_then(|()| super::notice_silence(&stream));
+    let _ = stream.set_nodelay(true).and_then(|()| super::enable_keepalive(&stream));
     let greeted = timeout(HELLO_TIMEOUT, handshake(&context, &open, stream)).await;
     // The caller is unknown, or it was rejected and has received the reason.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
     // However the connection ends, it is no longer counted.
-    let _ = trust.limit(receive_frames(&context, stream)).await;
+    let _ = trust.run_while_trusted(receive_frames(&context, stream)).await;
     let last = {
         let mut open = open.lock();
         let (count, _) = open.entry(from).or_default();
@@ -54,7 +54,7 @@ async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) 
         *count == 0
     };
     if last {
-        (context.inbox)(Input::HungUp(from));
+        (context.inbox)(Input::Disconnected(from));
     }
 }
 
@@ -90,7 +90,7 @@ async fn handshake(
             Some(Refusal::ANOTHER_CLUSTER)
         } else if MemberId(hello.to) != context.member {
             Some(Refusal::ANOTHER_MEMBER)
-        } else if membership.removed(from) {
+        } else if membership.was_removed(from) {
             Some(Refusal::REMOVED)
         } else {
             (!register_connection(open, from, &hello.address)).then_some(Refusal::ANOTHER_MEMBER)
@@ -101,12 +101,12 @@ async fn handshake(
         stream.shutdown().await?;
         return Err(std::io::ErrorKind::PermissionDenied.into());
     }
-    (context.inbox)(Input::Called { by: from, level: hello.level, address: hello.address });
+    (context.inbox)(Input::Connected { by: from, level: hello.level, address: hello.address });
     Ok((Connection { stream, trust }, from))
 }
 
 async fn receive_frames(context: &Context, mut stream: Box<dyn Stream>) -> std::io::Result<()> {
-    let mut incoming: Option<Incoming> = None;
+    let mut incoming: Option<SnapshotReceiver> = None;
     loop {
         match frame::read(&mut stream).await? {
             (frame::MESSAGE, body) => match incoming.take() {
@@ -116,7 +116,7 @@ async fn receive_frames(context: &Context, mut stream: Box<dyn Stream>) -> std::
                     let (answer, taken) = oneshot::channel();
                     (context.inbox)(Input::Snapshot(body, received.map_err(std::io::Error::other)?, answer));
                     taken.await.map_err(std::io::Error::other)?;
-                    frame::write(&mut stream, frame::TAKEN, &[]).await?;
+                    frame::write(&mut stream, frame::SNAPSHOT_ACK, &[]).await?;
                     stream.flush().await?;
                 }
             },
@@ -124,8 +124,8 @@ async fn receive_frames(context: &Context, mut stream: Box<dyn Stream>) -> std::
                 let piece = Piece::decode(body).map_err(std::io::Error::other)?;
                 let (disk, before) = (context.disk.clone(), incoming.take());
                 let write = move || -> Result<_, knarr_base::DiskError> {
-                    let mut incoming = before.map_or_else(|| Incoming::new(disk), Ok)?;
-                    let next = incoming.take(&piece)?;
+                    let mut incoming = before.map_or_else(|| SnapshotReceiver::new(disk), Ok)?;
+                    let next = incoming.write_piece(&piece)?;
                     Ok(next.then_some(incoming))
                 };
                 incoming = tokio::task::spawn_blocking(write).await?.map_err(std::io::Error::other)?;

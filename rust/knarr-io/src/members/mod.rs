@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use knarr_base::{File, MemberId, Net};
-use knarr_raft::{Change, Identity, Member, Membership, Received};
+use knarr_raft::{Change, Identity, Member, Membership, ReceivedSnapshot};
 use parking_lot::RwLock;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
@@ -43,7 +43,7 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Close the connection when the other host is gone, whether data is being sent or only awaited.
-fn notice_silence(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
+fn enable_keepalive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
     let socket = socket2::SockRef::from(stream);
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
     socket.set_tcp_keepalive(
@@ -73,18 +73,18 @@ pub struct Options {
 pub(crate) enum Input {
     Message(Bytes),
     /// A snapshot arrived, with the message that offers it. The channel is signalled once it has been processed.
-    Snapshot(Bytes, Received, oneshot::Sender<()>),
+    Snapshot(Bytes, ReceivedSnapshot, oneshot::Sender<()>),
     /// A member connected, with its highest feature level and its address.
-    Called {
+    Connected {
         by: MemberId,
         level: u32,
         address: String,
     },
     /// The last connection of a member was closed.
-    HungUp(MemberId),
+    Disconnected(MemberId),
     Unreachable(MemberId),
     /// Whether a snapshot reached a member.
-    Sent(MemberId, bool),
+    SnapshotSent(MemberId, bool),
     /// The group reports that this member was removed from it.
     Removed,
 }
@@ -112,14 +112,14 @@ struct Route {
 }
 
 /// The connections to all other members. Dropping it closes them.
-pub(crate) struct Members {
+pub(crate) struct Transport {
     context: Arc<Context>,
     routes: BTreeMap<MemberId, Route>,
     addresses: Addresses,
     runtime: Option<Runtime>,
 }
 
-impl Members {
+impl Transport {
     /// Listens at `address`. Errors: listening at the address is not possible, or no thread can be started.
     pub fn start(context: Context, address: SocketAddr, addresses: Addresses) -> std::io::Result<Self> {
         // Bind first: an error after the runtime exists would drop it, which is not allowed inside another runtime.
@@ -155,9 +155,9 @@ impl Members {
         self.addresses.announce(self.context.member, &self.context.address);
         self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {
-            Some(member) => self.addresses.of(member) == route.address,
+            Some(member) => self.addresses.resolve(member) == route.address,
             // Keep a member that called and is newer than this membership.
-            None => !membership.removed(*id),
+            None => !membership.was_removed(*id),
         });
         for member in &membership.members {
             self.ensure_route(member.id, &self.address_of(member));
@@ -166,7 +166,7 @@ impl Members {
 
     /// The address at which a member is reached.
     pub fn address_of(&self, member: &Member) -> String {
-        self.addresses.of(member).to_owned()
+        self.addresses.resolve(member).to_owned()
     }
 
     /// The change that records a member's new address, if one is due.
@@ -176,7 +176,7 @@ impl Members {
 
     /// A member connected from `address`. A new member knows only the members at the start of the log, and must also
     /// respond to a later leader.
-    pub fn called(&mut self, by: MemberId, address: &str) {
+    pub fn record_caller(&mut self, by: MemberId, address: &str) {
         if address.is_empty() {
             return;
         }
@@ -192,13 +192,13 @@ impl Members {
         let Some(runtime) = self.runtime.as_ref().filter(|_| id != self.context.member) else { return };
         self.routes.entry(id).or_insert_with(|| {
             let (queue, messages) = mpsc::channel(ROUTE_MESSAGES_MAX);
-            runtime.spawn(dial::carry(self.context.clone(), id, address.to_owned(), messages));
+            runtime.spawn(dial::run_route(self.context.clone(), id, address.to_owned(), messages));
             Route { address: address.to_owned(), queue, snapshot_failed: Arc::default() }
         });
     }
 }
 
-impl Net for Members {
+impl Net for Transport {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
         if let Some(route) = self.routes.get(&to)
             && route.queue.try_send(message).is_err()
@@ -209,7 +209,7 @@ impl Net for Members {
 
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>) {
         if let (Some(route), Some(runtime)) = (self.routes.get(&to), &self.runtime) {
-            runtime.spawn(dial::carry_file(
+            runtime.spawn(dial::send_snapshot(
                 self.context.clone(),
                 to,
                 route.address.clone(),
@@ -218,12 +218,12 @@ impl Net for Members {
                 route.snapshot_failed.clone(),
             ));
         } else {
-            (self.context.inbox)(Input::Sent(to, false)); // otherwise Raft would wait for it forever
+            (self.context.inbox)(Input::SnapshotSent(to, false)); // otherwise Raft would wait for it forever
         }
     }
 }
 
-impl Drop for Members {
+impl Drop for Transport {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
             // The address is free for the next store after this one is closed.

@@ -73,10 +73,10 @@ impl TlsFiles {
 
     /// Whether the files can be used. Errors say which one cannot.
     pub fn check(&self) -> Result<(), TlsError> {
-        self.client().and(self.server()).map(|_| ())
+        self.client_config().and(self.server_config()).map(|_| ())
     }
 
-    fn client(&self) -> Result<ClientConfig, TlsError> {
+    fn client_config(&self) -> Result<ClientConfig, TlsError> {
         let KeyMaterial { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -85,7 +85,7 @@ impl TlsFiles {
         config.with_root_certificates(roots).with_client_auth_cert(chain, key).map_err(wrong)
     }
 
-    fn server(&self) -> Result<ServerConfig, TlsError> {
+    fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let KeyMaterial { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
         let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -134,7 +134,7 @@ fn read_authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
 
 impl Trust {
     /// Call this before the handshake, so that a CA that is removed meanwhile ends the connection.
-    fn of(files: &TlsFiles) -> Self {
+    fn from_files(files: &TlsFiles) -> Self {
         Self::Authorities(files.ca.clone(), read_authorities(&files.ca).unwrap_or_default())
     }
 
@@ -155,7 +155,7 @@ impl Trust {
     }
 
     /// Runs `work`, and ends it with an error when the peer is no longer trusted.
-    pub async fn limit<T>(&self, work: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
+    pub async fn run_while_trusted<T>(&self, work: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {
         tokio::select! {
             result = work => result,
             () = self.wait_until_revoked() => Err(TlsError("the connection's CA is no longer trusted".to_owned()).into()),
@@ -185,15 +185,15 @@ impl Credentials {
         let Some(current) = &self.current else {
             return Ok(Connection { stream: Box::new(stream), trust: Trust::Permanent });
         };
-        let trust = Trust::of(current);
-        let mut config = current.client()?;
+        let trust = Trust::from_files(current);
+        let mut config = current.client_config()?;
         config.alpn_protocols = vec![CURRENT_PROTOCOL.to_vec()];
         let error = match connect_with(config, address, stream).await {
             Ok(stream) => return Ok(Connection { stream, trust }),
             Err(error) => error,
         };
         let Some(legacy) = self.legacy().filter(|_| is_untrusted(&error)) else { return Err(error) };
-        let stream = connect_with(legacy.client()?, address, open().await?).await?;
+        let stream = connect_with(legacy.client_config()?, address, open().await?).await?;
         Ok(Connection { stream, trust: Trust::Legacy(legacy.certificate.clone()) })
     }
 
@@ -207,9 +207,9 @@ impl Credentials {
             handshake.client_hello().alpn().is_some_and(|mut offered| offered.any(|name| name == CURRENT_PROTOCOL));
         let (files, trust) = match self.legacy().filter(|_| !has_current) {
             Some(legacy) => (legacy, Trust::Legacy(legacy.certificate.clone())),
-            None => (current, Trust::of(current)),
+            None => (current, Trust::from_files(current)),
         };
-        let stream = handshake.into_stream(Arc::new(files.server()?)).await?;
+        let stream = handshake.into_stream(Arc::new(files.server_config()?)).await?;
         require_member(stream.get_ref().1.peer_certificates())?;
         Ok(Connection { stream: Box::new(stream), trust })
     }

@@ -23,7 +23,7 @@ use knarr_value::{Str, Value, json, stored};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
-use super::{Cluster, Each, SchedulerOptions, SchedulerThread, Setup, Write, binding};
+use super::{Cluster, ObjectHandler, SchedulerOptions, SchedulerThread, Setup, Write, binding};
 use crate::system::condvar::Condvar;
 
 /// Objects read from the store at once at the start.
@@ -33,7 +33,7 @@ const PAGE: usize = 1000;
 pub type Bind = Arc<dyn Fn(Term, Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> + Send + Sync>;
 
 /// The parts of the server that the scheduler uses.
-pub struct Wiring {
+pub struct ServerParts {
     pub machinery: Arc<Machinery>,
     pub api: Arc<dyn Api>,
     pub bind: Bind,
@@ -52,8 +52,8 @@ pub struct MissingKind(pub &'static str);
 
 impl SchedulerThread {
     /// Start scheduling. The kinds Pod, Node and Event must be served already.
-    pub fn start(wiring: Wiring) -> Result<Self, MissingKind> {
-        let Wiring { machinery, api, bind, clock, rng, runtime, user, options } = wiring;
+    pub fn start(wiring: ServerParts) -> Result<Self, MissingKind> {
+        let ServerParts { machinery, api, bind, clock, rng, runtime, user, options } = wiring;
         let registry = machinery.registry();
         let kind = |plural| registry.stored("", plural).cloned().ok_or(MissingKind(plural));
         kind("nodes")?;
@@ -77,7 +77,7 @@ impl SchedulerThread {
             }
         });
         let inside = LocalCluster { machinery, api, bind, user, feed, pods, events, claims, volumes, leader_watch };
-        Ok(Self::drive(Arc::new(inside), Setup { clock, rng, runtime, options }))
+        Ok(Self::spawn(Arc::new(inside), Setup { clock, rng, runtime, options }))
     }
 }
 
@@ -164,9 +164,10 @@ impl Feed {
     }
 
     /// Decodes one object and passes it to `each`.
-    fn tell(&self, key: &Bytes, record: Option<&Record>, each: Each<'_>) {
+    fn deliver(&self, key: &Bytes, record: Option<&Record>, each: ObjectHandler<'_>) {
         let Some((subject, kind)) = self.kind_of(key) else { return };
-        let object = record.and_then(|record| stored::to_value_without_owners(&record.value, record.mod_revision).ok());
+        let object =
+            record.and_then(|record| stored::to_value_without_managed_fields(&record.value, record.mod_revision).ok());
         let (namespace, name) = kind.split_key(key);
         each(*subject, namespace, name, object.as_ref());
     }
@@ -175,7 +176,7 @@ impl Feed {
 impl Cluster for LocalCluster {
     /// Each page is read in its newest state, because history may be compacted during a long load. `take` passes on
     /// every change since the first page.
-    fn load(&self, each: Each<'_>) {
+    fn load(&self, each: ObjectHandler<'_>) {
         let store = self.machinery.store().clone();
         let known = store.revision(KeySpace::Cluster);
         for (subject, kind) in &self.feed.kinds {
@@ -185,7 +186,7 @@ impl Cluster for LocalCluster {
                 let Ok((page, _)) = read else { break };
                 for (key, record) in &page.records {
                     if *subject != Subject::Pod || !self.feed.is_foreign(record) {
-                        self.feed.tell(key, Some(&**record), each);
+                        self.feed.deliver(key, Some(&**record), each);
                     }
                 }
                 let Some((last, _)) = page.records.last().filter(|_| page.more) else { break };
@@ -195,7 +196,7 @@ impl Cluster for LocalCluster {
         self.feed.known.store(known.0, Ordering::Release);
     }
 
-    fn take(&self, limit: Duration, each: Each<'_>) {
+    fn take(&self, limit: Duration, each: ObjectHandler<'_>) {
         let feed = &self.feed;
         let changes = {
             let mut pending = feed.pending.lock();
@@ -207,7 +208,7 @@ impl Cluster for LocalCluster {
         };
         let known = Revision(feed.known.load(Ordering::Acquire));
         for (key, (_, record)) in changes.iter().filter(|(_, (revision, _))| *revision > known) {
-            feed.tell(key, record.as_deref(), each);
+            feed.deliver(key, record.as_deref(), each);
         }
     }
 

@@ -9,12 +9,12 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use knarr_base::Instant;
-use knarr_metrics::{Family, Histogram, doubling, head, sample};
+use knarr_metrics::{Family, Histogram, exponential_bounds, write_header, write_sample};
 use knarr_scheduler::{Assignment, Choice, Outcome, Unschedulable};
 use knarr_value::Str;
 
-const ATTEMPT_BOUNDS: [f64; 15] = doubling(0.001);
-const POD_BOUNDS: [f64; 20] = doubling(0.01);
+const ATTEMPT_BOUNDS: [f64; 15] = exponential_bounds(0.001);
+const POD_BOUNDS: [f64; 20] = exponential_bounds(0.01);
 const ATTEMPTS: [&str; 15] = ["1", "2", "3", "4", "5", "6", "7", "8", "9", "10", "11", "12", "13", "14", "15+"];
 /// The names of the queues, in the order of `Scheduler::pending`.
 const QUEUES: [&str; 3] = ["active", "backoff", "unschedulable"];
@@ -43,21 +43,21 @@ impl Metrics {
         let mut text = String::new();
         let out = &mut text;
         let name = "scheduler_scheduling_algorithm_duration_seconds";
-        head(out, name, "histogram", "Time to search a node for a pod, or the nodes for a gang.");
+        write_header(out, name, "histogram", "Time to search a node for a pod, or the nodes for a gang.");
         self.algorithm.write(out, name, "");
         let name = "scheduler_scheduling_attempt_duration_seconds";
-        head(out, name, "histogram", "Time to search a node for a pod, and to bind it.");
-        self.attempts.each(|labels, histogram| histogram.write(out, name, labels));
+        write_header(out, name, "histogram", "Time to search a node for a pod, and to bind it.");
+        self.attempts.for_each(|labels, histogram| histogram.write(out, name, labels));
         let name = "scheduler_schedule_attempts_total";
-        head(out, name, "counter", "Attempts to schedule a pod, by result.");
-        self.attempts.each(|labels, histogram| sample(out, name, labels, histogram.count()));
+        write_header(out, name, "counter", "Attempts to schedule a pod, by result.");
+        self.attempts.for_each(|labels, histogram| write_sample(out, name, labels, histogram.count()));
         let name = "scheduler_pod_scheduling_sli_duration_seconds";
-        head(out, name, "histogram", "Time from a pod's first attempt until it was bound.");
-        self.pods.each(|labels, histogram| histogram.write(out, name, labels));
+        write_header(out, name, "histogram", "Time from a pod's first attempt until it was bound.");
+        self.pods.for_each(|labels, histogram| histogram.write(out, name, labels));
         let name = "scheduler_pending_pods";
-        head(out, name, "gauge", "Pods that wait for a node.");
+        write_header(out, name, "gauge", "Pods that wait for a node.");
         for (queue, count) in QUEUES.iter().zip(&self.pending) {
-            sample(out, name, &format!("queue=\"{queue}\""), count.load(Relaxed));
+            write_sample(out, name, &format!("queue=\"{queue}\""), count.load(Relaxed));
         }
         text
     }
@@ -85,7 +85,7 @@ impl Recorder {
     }
 
     /// Records a finished search for one pod or gang.
-    pub fn searched(&mut self, profile: &Str, outcomes: &[Outcome], began: Instant, now: Instant) {
+    pub fn record_search(&mut self, profile: &Str, outcomes: &[Outcome], began: Instant, now: Instant) {
         let seconds = now.since(began).as_secs_f64();
         self.metrics.algorithm.observe(seconds);
         for outcome in outcomes {
@@ -109,7 +109,7 @@ impl Recorder {
     }
 
     /// Records the result of a binding.
-    pub fn finished(&mut self, assignment: &Assignment, bound: bool, now: Instant) {
+    pub fn record_binding(&mut self, assignment: &Assignment, bound: bool, now: Instant) {
         let key = (assignment.namespace.clone(), assignment.name.clone());
         let Some(attempts) = self.pods.remove(&key) else { return };
         let since = |start| move |histogram: &Histogram| histogram.observe(now.since(start).as_secs_f64());
@@ -122,7 +122,7 @@ impl Recorder {
         }
     }
 
-    pub fn deleted(&mut self, pod: &(Str, Str)) {
+    pub fn remove_pod(&mut self, pod: &(Str, Str)) {
         self.pods.remove(pod);
     }
 
@@ -142,8 +142,8 @@ mod tests {
         let at = |seconds: u64| Instant(seconds * 1_000_000_000);
         let pod = Assignment { namespace: "n".into(), name: "a".into(), uid: "u".into(), node: "x".into() };
         for (began, bound) in [(10, false), (20, true)] {
-            recorder.searched(&"p".into(), &[Outcome::Assigned(pod.clone())], at(began), at(began + 1));
-            recorder.finished(&pod, bound, at(began + 3));
+            recorder.record_search(&"p".into(), &[Outcome::Assigned(pod.clone())], at(began), at(began + 1));
+            recorder.record_binding(&pod, bound, at(began + 3));
         }
         let text = metrics.render();
         for line in [

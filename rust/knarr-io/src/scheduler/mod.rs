@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use knarr_base::{BoxFuture, Clock, Rng, Term, restarting};
+use knarr_base::{BoxFuture, Clock, Rng, Term, restart_on_panic};
 use knarr_scheduler::changes::Subject;
 use knarr_scheduler::pod::{DISRUPTION_TARGET, PREEMPTED};
 use knarr_scheduler::{Assignment, Choice, Failure, Outcome, Release, Scheduler, Unschedulable};
@@ -27,7 +27,7 @@ pub use knarr_scheduler::{Options as SchedulerOptions, configuration};
 use knarr_value::{Map, Str, Value};
 use tokio::runtime::Handle;
 
-pub use local::{Bind, MissingKind, Wiring};
+pub use local::{Bind, MissingKind, ServerParts};
 pub use metrics::Metrics;
 use metrics::Recorder;
 
@@ -45,16 +45,16 @@ const NAME: &str = "default-scheduler";
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
 /// Receives an object's kind, namespace, name and current state, which is None if it was deleted.
-pub type Each<'a> = &'a mut dyn FnMut(Subject, &str, &str, Option<&Value>);
+pub type ObjectHandler<'a> = &'a mut dyn FnMut(Subject, &str, &str, Option<&Value>);
 
 /// An API server, as the scheduler sees it.
 pub trait Cluster: Send + Sync {
     /// Passes on everything that exists, pods last. `take` continues from there.
-    fn load(&self, each: Each<'_>);
+    fn load(&self, each: ObjectHandler<'_>);
 
     /// Passes on the changes since the last call. Waits for up to `limit` if there are none, or until the scheduler may
     /// have begun to lead.
-    fn take(&self, limit: Duration, each: Each<'_>);
+    fn take(&self, limit: Duration, each: ObjectHandler<'_>);
 
     /// Makes current and later calls of `load` and `take` return promptly.
     fn stop(&self);
@@ -120,7 +120,7 @@ pub struct SchedulerThread {
 
 impl SchedulerThread {
     /// Starts scheduling the pods of a cluster.
-    pub fn drive(cluster: Arc<dyn Cluster>, setup: Setup) -> Self {
+    pub fn spawn(cluster: Arc<dyn Cluster>, setup: Setup) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let metrics = Arc::new(Metrics::default());
         let (of_thread, stopped, recorded) = (cluster.clone(), stop.clone(), metrics.clone());
@@ -130,7 +130,7 @@ impl SchedulerThread {
             std::thread::sleep(PANIC_PAUSE);
         };
         let thread = std::thread::Builder::new().name("knarr-scheduler".into());
-        let thread = thread.spawn(move || restarting(work, on_panic)).ok();
+        let thread = thread.spawn(move || restart_on_panic(work, on_panic)).ok();
         SchedulerThread { metrics, cluster, stop, thread }
     }
 }
@@ -173,18 +173,18 @@ impl Driver {
 
     fn run(mut self) {
         let cluster = self.cluster.clone();
-        cluster.load(&mut |subject, namespace, name, object| self.change(subject, namespace, name, object));
+        cluster.load(&mut |subject, namespace, name, object| self.apply_change(subject, namespace, name, object));
         while !self.stop.load(Ordering::Acquire) {
             self.recorder.set_pending(self.scheduler.pending());
-            let limit = self.sleep();
+            let limit = self.idle_time();
             cluster.take(limit, &mut |subject, namespace, name, object| {
-                self.change(subject, namespace, name, object);
+                self.apply_change(subject, namespace, name, object);
             });
             let Some(term) = cluster.term() else { continue };
             let mut began = self.clock.now();
             let outcomes = self.scheduler.schedule_observed(began, BATCH, &mut |profile, outcomes| {
                 let now = self.clock.now();
-                self.recorder.searched(profile, outcomes, std::mem::replace(&mut began, now), now);
+                self.recorder.record_search(profile, outcomes, std::mem::replace(&mut began, now), now);
             });
             if !outcomes.is_empty() {
                 self.execute(term, outcomes);
@@ -193,7 +193,7 @@ impl Driver {
     }
 
     /// How long the thread may sleep if nothing changes.
-    fn sleep(&self) -> Duration {
+    fn idle_time(&self) -> Duration {
         if self.cluster.term().is_none() {
             return SLEEP_MAX;
         }
@@ -203,12 +203,12 @@ impl Driver {
             .map_or(SLEEP_MAX, |at| Duration::from_nanos(at.0.saturating_sub(now.0)).min(SLEEP_MAX))
     }
 
-    fn change(&mut self, subject: Subject, namespace: &str, name: &str, object: Option<&Value>) {
+    fn apply_change(&mut self, subject: Subject, namespace: &str, name: &str, object: Option<&Value>) {
         self.scheduler.change(subject, namespace, name, object);
         if subject == Subject::Pod && object.is_none() {
             let pod = (Str::from(namespace), Str::from(name));
             self.last_failures.remove(&pod);
-            self.recorder.deleted(&pod);
+            self.recorder.remove_pod(&pod);
         }
     }
 
@@ -229,7 +229,7 @@ impl Driver {
         let results = self.runtime.block_on(self.cluster.bind(term, &assigned));
         let now = self.clock.now();
         for (assignment, bound) in assigned.into_iter().zip(results) {
-            self.recorder.finished(&assignment, bound, now);
+            self.recorder.record_binding(&assignment, bound, now);
             self.last_failures.remove(&(assignment.namespace.clone(), assignment.name.clone()));
             if bound {
                 self.report_scheduled(term, &assignment);
@@ -266,7 +266,7 @@ impl Driver {
     }
 
     fn report_failure(&mut self, term: Term, failure: Failure) {
-        self.recorder.finished(&failure.assignment, false, self.clock.now());
+        self.recorder.record_binding(&failure.assignment, false, self.clock.now());
         let Failure { assignment: Assignment { namespace, name, uid, .. }, message } = failure;
         let why = Unschedulable { namespace, name, uid, message, nominated: None, victims: Vec::new() };
         self.report_unschedulable(term, why, "SchedulerError");
@@ -275,21 +275,21 @@ impl Driver {
     fn report_scheduled(&self, term: Term, assignment: &Assignment) {
         let Assignment { namespace, name, uid, node } = assignment;
         let message = format!("Successfully assigned {namespace}/{name} to {node}");
-        self.record(term, (namespace, name, uid), "Normal", "Scheduled", "Binding", &message);
+        self.record_event(term, (namespace, name, uid), "Normal", "Scheduled", "Binding", &message);
     }
 
     /// `reason` goes into the condition PodScheduled.
     fn report_unschedulable(&mut self, term: Term, why: Unschedulable, reason: &str) {
         let Unschedulable { namespace, name, uid, message, nominated, victims } = why;
         if !self.preempt(term, &uid, &victims) {
-            self.scheduler.reconsider();
+            self.scheduler.retry_unschedulable();
         }
         let failure = (uid.clone(), message.clone());
         if nominated.is_none() && self.last_failures.get(&(namespace.clone(), name.clone())) == Some(&failure) {
             return;
         }
         self.last_failures.insert((namespace.clone(), name.clone()), failure);
-        self.record(term, (&namespace, &name, &uid), "Warning", "FailedScheduling", "Scheduling", &message);
+        self.record_event(term, (&namespace, &name, &uid), "Warning", "FailedScheduling", "Scheduling", &message);
         let condition = map([
             ("type", "PodScheduled".into()),
             ("status", "False".into()),
@@ -309,7 +309,7 @@ impl Driver {
     fn release(&mut self, term: Term, pods: &[Assignment], message: &str) {
         let event = |_: &Assignment| ("Warning", "PodGroupIncomplete", "Releasing", message.to_owned());
         if !self.evict(term, pods, message, event) {
-            self.scheduler.reconsider();
+            self.scheduler.retry_unschedulable();
         }
     }
 
@@ -351,7 +351,7 @@ impl Driver {
             if self.runtime.block_on(ended).unwrap_or(false) {
                 let Assignment { namespace, name, uid, .. } = victim;
                 let (kind, reason, action, message) = event(victim);
-                self.record(term, (namespace, name, uid), kind, reason, action, &message);
+                self.record_event(term, (namespace, name, uid), kind, reason, action, &message);
             } else {
                 all = false;
             }
@@ -360,7 +360,7 @@ impl Driver {
     }
 
     /// Create an Event about a pod (namespace, name, uid).
-    fn record(&self, term: Term, pod: (&Str, &Str, &Str), kind: &str, reason: &str, action: &str, message: &str) {
+    fn record_event(&self, term: Term, pod: (&Str, &Str, &Str), kind: &str, reason: &str, action: &str, message: &str) {
         let (namespace, name, uid) = pod;
         let now = self.clock.wall();
         let text = |text: &str| Value::from(text);

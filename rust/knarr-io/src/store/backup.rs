@@ -34,7 +34,7 @@ impl LocalStore {
             if !self.shared.open.load(Ordering::SeqCst) {
                 return Err(std::io::Error::other("the store is closed"));
             }
-            self.shared.tell(|queue| queue.snapshot = true);
+            self.shared.enqueue(|queue| queue.snapshot = true);
             std::thread::sleep(POLL_INTERVAL);
         };
         // Open the file before a newer one replaces it; it stays readable.
@@ -65,7 +65,7 @@ impl LocalStore {
             disk_failed(DiskError { operation: "copy", file: saved.display().to_string(), kind })
         })?;
         let founder = new_identity(name, address);
-        knarr_replica::found(&disk, RESTORE_FILE, &founder, skipped).map_err(failed)?;
+        knarr_replica::create_from_snapshot(&disk, RESTORE_FILE, &founder, skipped).map_err(failed)?;
         Ok(founder.founders.cluster)
     }
 

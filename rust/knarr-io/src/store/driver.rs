@@ -9,19 +9,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use knarr_base::limits::{TICK_MS, UNHURRIED_SYNC_MS};
-use knarr_base::net::Nobody;
+use knarr_base::limits::{DEFERRED_SYNC_MS, TICK_MS};
+use knarr_base::net::NullNet;
 use knarr_base::{Clock, Disk, LogIndex, Net};
 use knarr_raft::{Change, Membership, Snapshot};
 use knarr_replica::{MemberStatus, Replica};
-use knarr_store::{Answer, Bounds, KeySpace, Lessor, Machine, Pin, Standing, StoreError};
+use knarr_store::{Bounds, CommandOutcome, KeySpace, Lessor, Machine, Pin, Standing, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::members::{Input, Members};
+use crate::members::{Input, Transport};
 use crate::system::condvar::Condvar;
 
-pub(crate) type Reply = oneshot::Sender<Result<Answer, StoreError>>;
+pub(crate) type Reply = oneshot::Sender<Result<CommandOutcome, StoreError>>;
 
 /// How long a leader that shuts down waits for its successor.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -79,7 +79,7 @@ impl Queue {
     }
 
     /// Whether the queue contains only deferrable commands.
-    fn has_time(&self) -> bool {
+    fn can_wait(&self) -> bool {
         self.proposals_can_wait()
             && self.reads.is_empty()
             && self.inputs.is_empty()
@@ -94,7 +94,7 @@ impl Queue {
 
 /// The latest state of the group that the Raft thread has seen.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct GroupStatus {
     pub membership: Membership,
     pub members: Vec<MemberStatus>,
     /// The others report that this member was removed.
@@ -109,7 +109,7 @@ pub(crate) struct Shared {
     pub queue: Mutex<Queue>,
     pub wake: Condvar,
     /// Signalled when the queue has space again.
-    pub room: tokio::sync::Notify,
+    pub has_space: tokio::sync::Notify,
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<dyn Clock>,
     pub lessor: Mutex<Lessor>,
@@ -120,12 +120,12 @@ pub(crate) struct Shared {
     pub stop: AtomicBool,
     pub open: AtomicBool,
     pub standing: watch::Sender<Standing>,
-    pub group: Mutex<Group>,
+    pub group: Mutex<GroupStatus>,
 }
 
 impl Shared {
     /// Adds something to the queue and wakes the Raft thread.
-    pub fn tell(&self, put: impl FnOnce(&mut Queue)) {
+    pub fn enqueue(&self, put: impl FnOnce(&mut Queue)) {
         put(&mut self.queue.lock());
         self.wake.notify();
     }
@@ -161,14 +161,14 @@ pub(crate) struct Driver {
     pub shared: Arc<Shared>,
     pub replica: Replica<Reply>,
     /// None: a store that cannot be a member of a larger group.
-    pub members: Option<Members>,
+    pub members: Option<Transport>,
     pub tasks: std::sync::mpsc::Sender<Task>,
     /// When the last tick was due.
-    pub ticked: std::time::Instant,
+    pub ticked_at: std::time::Instant,
     /// When commands were last taken from the queue.
-    pub taken: std::time::Instant,
+    pub drained_at: std::time::Instant,
     /// When a member's new address was last proposed.
-    pub described: std::time::Instant,
+    pub address_proposed_at: std::time::Instant,
 }
 
 impl Driver {
@@ -177,9 +177,9 @@ impl Driver {
         self.publish_status(true);
         loop {
             let taken = self.wait_for_work(tick);
-            let passed = self.ticked.elapsed().as_millis() as u64 / TICK_MS;
+            let passed = self.ticked_at.elapsed().as_millis() as u64 / TICK_MS;
             if passed > 0 {
-                self.ticked += Duration::from_millis(passed * TICK_MS);
+                self.ticked_at += Duration::from_millis(passed * TICK_MS);
                 self.replica.tick(passed);
                 self.propose_address_change();
             }
@@ -189,10 +189,10 @@ impl Driver {
             }
             for change in taken.changes {
                 // The caller checks the membership, and asks again.
-                let _ = self.replica.change(&change);
+                let _ = self.replica.propose_change(&change);
             }
             if taken.hand_over {
-                self.replica.hand_over();
+                self.replica.transfer_leadership();
             }
             for reply in taken.reads {
                 self.replica.read(reply);
@@ -200,10 +200,10 @@ impl Driver {
             self.shared.counters.proposals.fetch_add(taken.proposals.len() as u64, Ordering::Relaxed);
             for Proposal { command, reply, .. } in taken.proposals {
                 if self.replica.submit(command, reply) {
-                    self.work();
+                    self.process_ready();
                 }
             }
-            self.work();
+            self.process_ready();
             acknowledgements.into_iter().for_each(|answer: oneshot::Sender<()>| {
                 let _ = answer.send(()); // the sender may have disconnected
             });
@@ -221,7 +221,7 @@ impl Driver {
             self.start_tasks(taken.snapshot);
             self.publish_status(passed > 0);
             if taken.closed {
-                self.hand_over(tick);
+                self.transfer_leadership(tick);
                 if let Err(error) = self.replica.close() {
                     fatal("cannot close the log", &error);
                 }
@@ -232,12 +232,12 @@ impl Driver {
 
     /// Proposes the new address of a member. Raft may drop the change, so this is repeated until it is committed.
     fn propose_address_change(&mut self) {
-        if self.described.elapsed() >= ADDRESS_RETRY_INTERVAL
+        if self.address_proposed_at.elapsed() >= ADDRESS_RETRY_INTERVAL
             && self.replica.standing().serves
-            && let Some(change) = self.members.as_ref().and_then(Members::address_change)
+            && let Some(change) = self.members.as_ref().and_then(Transport::address_change)
         {
-            self.described = std::time::Instant::now();
-            let _ = self.replica.change(&change);
+            self.address_proposed_at = std::time::Instant::now();
+            let _ = self.replica.propose_change(&change);
         }
     }
 
@@ -256,11 +256,11 @@ impl Driver {
 
     /// Waits for work. Deferrable commands stay in the queue until an urgent one arrives or their delay is over.
     fn wait_for_work(&mut self, tick: Duration) -> Queue {
-        let next_tick = self.replica.needs_ticks().then(|| self.ticked + tick);
+        let next_tick = self.replica.needs_ticks().then(|| self.ticked_at + tick);
         let alone = self.replica.membership().members.len() == 1;
-        let due = self.taken + if alone { Duration::from_millis(UNHURRIED_SYNC_MS) } else { GROUP_SYNC_DELAY };
+        let due = self.drained_at + if alone { Duration::from_millis(DEFERRED_SYNC_MS) } else { GROUP_SYNC_DELAY };
         let mut queue = self.shared.queue.lock();
-        while queue.has_time() {
+        while queue.can_wait() {
             let woken = match next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min() {
                 Some(until) => self.shared.wake.wait_until(&mut queue, until),
                 None => self.shared.wake.wait_for(&mut queue, Duration::MAX),
@@ -271,13 +271,13 @@ impl Driver {
         }
         let now = std::time::Instant::now();
         if next_tick.is_none() {
-            self.ticked = now;
+            self.ticked_at = now;
         }
         let mut left = Queue { waiting: queue.waiting, bytes: queue.bytes, closed: queue.closed, ..Queue::default() };
         if queue.proposals_can_wait() && now < due {
             (left.proposals, left.deferrable) = (std::mem::take(&mut queue.proposals), queue.deferrable);
         } else if !queue.proposals.is_empty() {
-            self.taken = now;
+            self.drained_at = now;
         }
         std::mem::replace(&mut *queue, left)
     }
@@ -290,30 +290,30 @@ impl Driver {
                 let _ = self.replica.step(message);
             }
             Input::Snapshot(message, received, answer) => {
-                let _ = self.replica.receive(message, received);
+                let _ = self.replica.receive_snapshot(message, received);
                 return Some(answer);
             }
-            Input::Called { by, level, address } => {
-                self.replica.heard_level(by, level);
+            Input::Connected { by, level, address } => {
+                self.replica.record_level(by, level);
                 if let Some(members) = &mut self.members {
-                    members.called(by, &address);
+                    members.record_caller(by, &address);
                 }
             }
-            Input::HungUp(member) => self.replica.hung_up(member),
-            Input::Unreachable(member) => self.replica.unreachable(member),
-            Input::Sent(member, whole) => self.replica.sent(member, whole),
+            Input::Disconnected(member) => self.replica.report_disconnect(member),
+            Input::Unreachable(member) => self.replica.report_unreachable(member),
+            Input::SnapshotSent(member, whole) => self.replica.report_snapshot(member, whole),
             Input::Removed => self.shared.group.lock().removed = true,
         }
         None
     }
 
     /// Sends, writes, syncs, applies and responds.
-    fn work(&mut self) {
+    fn process_ready(&mut self) {
         let net: &mut dyn Net = match &mut self.members {
             Some(members) => members,
-            None => &mut Nobody,
+            None => &mut NullNet,
         };
-        let output = match self.replica.work(net) {
+        let output = match self.replica.process_ready(net) {
             Ok(output) => output,
             Err(error) => fatal("this member cannot continue", &error),
         };
@@ -333,7 +333,7 @@ impl Driver {
             queue.waiting -= count;
             queue.bytes -= bytes;
             drop(queue);
-            self.shared.room.notify_waiters();
+            self.shared.has_space.notify_waiters();
         }
         for (reply, answer) in output.answers {
             let _ = reply.send(answer); // the caller may have stopped waiting
@@ -373,13 +373,13 @@ impl Driver {
     }
 
     /// A leader that shuts down first hands over to another member, so that the others need no election.
-    fn hand_over(&mut self, tick: Duration) {
+    fn transfer_leadership(&mut self, tick: Duration) {
         let begun = std::time::Instant::now();
-        if !self.replica.group().leads() || !self.replica.hand_over() {
+        if !self.replica.group().leads() || !self.replica.transfer_leadership() {
             return;
         }
         while self.replica.group().leads() && begun.elapsed() < TRANSFER_TIMEOUT {
-            self.work();
+            self.process_ready();
             let inputs = {
                 let mut queue = self.shared.queue.lock();
                 if queue.inputs.is_empty() {
@@ -391,6 +391,6 @@ impl Driver {
                 self.handle_input(input);
             }
         }
-        self.work();
+        self.process_ready();
     }
 }

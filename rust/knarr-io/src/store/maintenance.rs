@@ -64,7 +64,7 @@ impl Maintenance {
                         Err(error) => fatal("cannot write a snapshot", &error),
                     };
                     snapshot_failed = bytes.is_none();
-                    self.shared.tell(|queue| queue.finished = Some((snapshot, pin, bytes)));
+                    self.shared.enqueue(|queue| queue.finished = Some((snapshot, pin, bytes)));
                 }
                 Err(std::sync::mpsc::RecvTimeoutError::Timeout) => {}
                 Err(std::sync::mpsc::RecvTimeoutError::Disconnected) => return,
@@ -86,7 +86,7 @@ impl Maintenance {
     /// reported, and counted in the metrics. The data on disk has its own checksums.
     fn audit(&self) {
         for space in KeySpace::ALL {
-            let Some(sound) = self.shared.machine.audit_quietly(space) else { continue };
+            let Some(sound) = self.shared.machine.audit_concurrently(space) else { continue };
             self.shared.counters.audits.fetch_add(1, Ordering::Relaxed);
             if !sound {
                 self.shared.counters.audit_failures.fetch_add(1, Ordering::Relaxed);
@@ -121,7 +121,7 @@ impl Maintenance {
         let expired = if leads { self.shared.lessor.lock().expired(now) } else { Vec::new() };
         for lease in expired {
             self.propose(&Command::LeaseRevoke { lease });
-            self.shared.lessor.lock().forget(lease);
+            self.shared.lessor.lock().remove_lease(lease);
         }
         self.shared.machine.maintain(|space| settled[usize::from(space.number())]);
         self.make_spare();
@@ -141,7 +141,7 @@ impl Maintenance {
         std::thread::sleep(COMPACTION_PAUSE);
         self.shared.history_full.store(false, Ordering::SeqCst);
         // An idle Raft thread would not look at the history again.
-        self.shared.tell(|queue| queue.history |= due.iter().any(Option::is_some));
+        self.shared.enqueue(|queue| queue.history |= due.iter().any(Option::is_some));
     }
 
     /// Creates the next segment in advance. A temporary error is ignored here, and reported when the segment is needed.
@@ -154,7 +154,7 @@ impl Maintenance {
 
     fn propose(&self, command: &Command) {
         if let Ok(command) = encode_command(command) {
-            self.shared.tell(|queue| queue.push(Proposal { command, reply: None, deferrable: false }));
+            self.shared.enqueue(|queue| queue.push(Proposal { command, reply: None, deferrable: false }));
         }
     }
 }
@@ -167,6 +167,6 @@ pub(crate) fn write_snapshot(
     pin: &Pin,
 ) -> Result<u64, knarr_base::DiskError> {
     let mut writer = SnapshotWriter::new(disk, snapshot)?;
-    machine.pages(pin, |page| writer.page(&page))?;
+    machine.write_pages(pin, |page| writer.write_page(&page))?;
     writer.finish()
 }

@@ -20,7 +20,7 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 pub enum MembershipError {
     /// Another member has this name.
     #[error("there is already a member {name}, at {address}")]
-    Taken { name: String, address: String },
+    NameInUse { name: String, address: String },
     /// The member does not exist.
     #[error("there is no member {id}")]
     Unknown { id: MemberId },
@@ -42,9 +42,9 @@ impl LocalStore {
 
     /// Whether the others have removed this member from the group.
     #[must_use]
-    pub fn removed(&self) -> bool {
+    pub fn was_removed(&self) -> bool {
         let group = self.shared.group.lock();
-        group.removed || group.membership.removed(self.shared.standing.borrow().member)
+        group.removed || group.membership.was_removed(self.shared.standing.borrow().member)
     }
 
     /// The last entry that this member has applied.
@@ -67,7 +67,9 @@ impl LocalStore {
         let added =
             self.change_membership(|membership| match membership.members.iter().find(|member| member.name == name) {
                 Some(member) if member.address == address && !member.voter => Ok(Err(member.id)),
-                Some(member) => Err(MembershipError::Taken { name: name.to_owned(), address: member.address.clone() }),
+                Some(member) => {
+                    Err(MembershipError::NameInUse { name: name.to_owned(), address: member.address.clone() })
+                }
                 None => {
                     let id = MemberId(membership.last.0 + 1);
                     let (name, address) = (name.to_owned(), address.to_owned());
@@ -86,7 +88,7 @@ impl LocalStore {
         let removed = self.change_membership(|membership| match membership.get(id) {
             None if existed.get() => Ok(Err(id)),
             None => Err(MembershipError::Unknown { id }),
-            Some(_) if membership.ids_of_voters() == [id] => Err(MembershipError::LastVoter),
+            Some(_) if membership.voter_ids() == [id] => Err(MembershipError::LastVoter),
             Some(_) => {
                 existed.set(true);
                 Ok(Ok(Change::Remove(id)))
@@ -108,7 +110,7 @@ impl LocalStore {
             let membership = self.shared.group.lock().membership.clone();
             match wanted(&membership)? {
                 Err(done) => return Ok(done),
-                Ok(change) => self.shared.tell(|queue| queue.changes.push(change)),
+                Ok(change) => self.shared.enqueue(|queue| queue.changes.push(change)),
             }
             tokio::time::sleep(CHANGE_PAUSE).await;
         }

@@ -16,14 +16,14 @@ use knarr_base::{BoxFuture, Clock, Disk, DiskError, DiskErrorKind, Revision, Rng
 use knarr_raft::{Change, Checkpoint, Identity, Member, Membership};
 use knarr_replica::Replica;
 use knarr_store::{
-    Answer, Bounds, Command, KeySpace, Lease, Lessor, Machine, Standing, Store, StoreError, Txn, TxnOutcome, Usage,
-    encode_command, txn_outcome,
+    Bounds, Command, CommandOutcome, KeySpace, Lease, Lessor, Machine, Standing, Store, StoreError, Txn, TxnOutcome,
+    Usage, encode_command, txn_outcome,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
-use crate::members::{self, Members};
-use crate::store::driver::{Driver, Group, Proposal, Queue, Reply, Shared};
+use crate::members::{self, Transport};
+use crate::store::driver::{Driver, GroupStatus, Proposal, Queue, Reply, Shared};
 use crate::store::maintenance::Maintenance;
 use crate::system::clock::SystemClock;
 use crate::system::disk::DirectoryDisk;
@@ -162,7 +162,7 @@ impl LocalStore {
             machine,
             queue: Mutex::new(Queue::default()),
             wake: Default::default(),
-            room: Default::default(),
+            has_space: Default::default(),
             disk,
             clock,
             lessor: Mutex::new(lessor),
@@ -173,10 +173,10 @@ impl LocalStore {
             open: AtomicBool::new(true),
             standing: watch::Sender::new(replica.standing()),
             // Visible to callers that ask before the Raft thread has started.
-            group: Mutex::new(Group {
+            group: Mutex::new(GroupStatus {
                 membership: replica.membership().clone(),
                 members: replica.members(),
-                ..Group::default()
+                ..GroupStatus::default()
             }),
         });
         let members = options.member.as_ref().map(|member| start_members(&shared, &replica, member, options.level));
@@ -185,14 +185,21 @@ impl LocalStore {
         let maintenance = Maintenance {
             shared: shared.clone(),
             tasks: requests,
-            spare: Box::new(replica.group().spare()),
+            spare: Box::new(replica.group().spare_segment_job()),
             history: options.history,
             interval: options.maintenance,
             audit: options.audit,
         };
         let ticked = std::time::Instant::now();
-        let driver =
-            Driver { shared: shared.clone(), replica, members, tasks, ticked, taken: ticked, described: ticked };
+        let driver = Driver {
+            shared: shared.clone(),
+            replica,
+            members,
+            tasks,
+            ticked_at: ticked,
+            drained_at: ticked,
+            address_proposed_at: ticked,
+        };
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
             // A panic there is a broken invariant. Without that thread nobody would get a response, so the whole
             // process ends.
@@ -229,7 +236,7 @@ impl LocalStore {
         self.shared.stop.store(true, Ordering::SeqCst);
         self.shared.queue.lock().closed = true;
         self.shared.wake.notify();
-        self.shared.room.notify_waiters();
+        self.shared.has_space.notify_waiters();
         for thread in self.threads.lock().drain(..) {
             let _ = thread.join();
         }
@@ -284,11 +291,15 @@ impl LocalStore {
         Box::pin(async move { answer.await.map(txn_outcome) })
     }
 
-    fn submit(&self, command: &Command) -> BoxFuture<Result<Answer, StoreError>> {
+    fn submit(&self, command: &Command) -> BoxFuture<Result<CommandOutcome, StoreError>> {
         self.submit_with_priority(command, false)
     }
 
-    fn submit_with_priority(&self, command: &Command, deferrable: bool) -> BoxFuture<Result<Answer, StoreError>> {
+    fn submit_with_priority(
+        &self,
+        command: &Command,
+        deferrable: bool,
+    ) -> BoxFuture<Result<CommandOutcome, StoreError>> {
         let command = match encode_command(command) {
             Ok(command) => command,
             Err(error) => return Box::pin(std::future::ready(Err(error))),
@@ -301,7 +312,7 @@ impl LocalStore {
         try_enqueue(&shared, &mut proposal);
         Box::pin(async move {
             while proposal.is_some() {
-                let room = shared.room.notified();
+                let room = shared.has_space.notified();
                 if try_enqueue(&shared, &mut proposal) {
                     break;
                 }
@@ -361,7 +372,7 @@ fn update_own_address(replica: &mut Replica<Reply>, member: &members::Options) -
     }
     let now = Member { name: member.name.clone(), address, ..known };
     // The Raft thread commits this change when it starts.
-    let _ = replica.change(&Change::Describe(now));
+    let _ = replica.propose_change(&Change::Update(now));
     Ok(())
 }
 
@@ -370,7 +381,7 @@ fn start_members(
     replica: &Replica<Reply>,
     member: &members::Options,
     level: u32,
-) -> Result<Members, OpenError> {
+) -> Result<Transport, OpenError> {
     let failed = |source| OpenError::Members { address: member.address, source };
     if let Some(tls) = &member.tls {
         tls.check().map_err(|error| failed(error.into()))?;
@@ -385,11 +396,11 @@ fn start_members(
         disk: shared.disk.clone(),
         inbox: Arc::new(move |input| {
             if let Some(shared) = inbox.upgrade() {
-                shared.tell(|queue| queue.inputs.push(input));
+                shared.enqueue(|queue| queue.inputs.push(input));
             }
         }),
     };
-    Members::start(context, member.address, members::Addresses::new(replica.membership(), &member.addresses))
+    Transport::start(context, member.address, members::Addresses::new(replica.membership(), &member.addresses))
         .map_err(failed)
 }
 
@@ -430,7 +441,7 @@ impl Store for LocalStore {
         self.transact(txn, false)
     }
 
-    fn txn_unhurried(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
+    fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         self.transact(txn, true)
     }
 
@@ -444,7 +455,7 @@ impl Store for LocalStore {
             return Box::pin(std::future::ready(Ok(shared.machine.revision(KeySpace::Cluster))));
         }
         let (reply, answer) = oneshot::channel();
-        shared.tell(|queue| queue.reads.push(reply));
+        shared.enqueue(|queue| queue.reads.push(reply));
         Box::pin(async move {
             answer.await.unwrap_or(Err(StoreError::Closed))?;
             Ok(shared.machine.revision(KeySpace::Cluster))
@@ -488,7 +499,7 @@ impl Store for LocalStore {
         let shared = self.shared.clone();
         Box::pin(async move {
             answer.await?;
-            shared.lessor.lock().forget(lease);
+            shared.lessor.lock().remove_lease(lease);
             Ok(())
         })
     }

@@ -20,7 +20,7 @@ impl LocalStore {
         let shared = &self.shared;
         let applied = shared.machine.applied();
         let (reply, rolled) = std::sync::mpsc::channel();
-        shared.tell(|queue| queue.roll = Some(reply));
+        shared.enqueue(|queue| queue.roll = Some(reply));
         let first_new = loop {
             match rolled.recv_timeout(POLL_INTERVAL) {
                 Ok(number) => {
@@ -32,7 +32,7 @@ impl LocalStore {
         };
         for _ in 0..SNAPSHOTS_MAX {
             let ended = shared.counters.snapshots_ended.load(Ordering::SeqCst);
-            shared.tell(|queue| queue.snapshot = true);
+            shared.enqueue(|queue| queue.snapshot = true);
             while shared.counters.snapshots_ended.load(Ordering::SeqCst) == ended {
                 self.check_open()?;
                 std::thread::sleep(POLL_INTERVAL);

@@ -8,19 +8,19 @@ use std::sync::LazyLock;
 use std::time::Instant;
 
 use knarr_base::{Disk, DiskError, DiskErrorKind, File};
-use knarr_metrics::{Histogram, doubling, head};
+use knarr_metrics::{Histogram, exponential_bounds, write_header};
 
 /// How many zero bytes are written at once.
 const ZEROS: usize = 1 << 20;
 
 /// etcd's buckets, and three finer ones.
-const FSYNC_BOUNDS: [f64; 17] = doubling(0.000_125);
+const FSYNC_BOUNDS: [f64; 17] = exponential_bounds(0.000_125);
 static FSYNCS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(&FSYNC_BOUNDS));
 
 /// Appends how long this process has waited for syncs of log segments, in Prometheus' text format.
 pub fn write_fsync_metrics(out: &mut String) {
     let name = "knarr_store_fsync_duration_seconds";
-    head(out, name, "histogram", "Time to sync the log.");
+    write_header(out, name, "histogram", "Time to sync the log.");
     FSYNCS.write(out, name, "");
 }
 

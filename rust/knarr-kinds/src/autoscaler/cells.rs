@@ -5,16 +5,16 @@ use knarr_schema::table::cells::list;
 use knarr_value::Value;
 
 /// If there are more metrics, the rest is only counted.
-const SHOWN: usize = 2;
+const METRICS_SHOWN_MAX: usize = 2;
 const UNKNOWN: &str = "<unknown>";
 
-pub fn reference(row: &Row<'_>) -> Value {
+pub fn reference_cell(row: &Row<'_>) -> Value {
     let part = |name| row.object.str_at(&["spec", "scaleTargetRef", name]);
     format!("{}/{}", part("kind"), part("name")).into()
 }
 
 /// `cpu: 12%/80%`: the current and the target value of each metric.
-pub fn metrics(row: &Row<'_>) -> Value {
+pub fn metrics_cell(row: &Row<'_>) -> Value {
     let (specs, statuses) = (list(row.object, &["spec", "metrics"]), list(row.object, &["status", "currentMetrics"]));
     if specs.is_empty() {
         return "<none>".into();
@@ -22,17 +22,17 @@ pub fn metrics(row: &Row<'_>) -> Value {
     let shown: Vec<String> = specs
         .iter()
         .enumerate()
-        .take(SHOWN)
-        .map(|(n, spec)| one(spec, statuses.get(n).unwrap_or(&Value::Null)))
+        .take(METRICS_SHOWN_MAX)
+        .map(|(n, spec)| format_metric(spec, statuses.get(n).unwrap_or(&Value::Null)))
         .collect();
     let text = shown.join(", ");
     match specs.len() {
-        count if count > SHOWN => format!("{text} + {} more...", count - SHOWN).into(),
+        count if count > METRICS_SHOWN_MAX => format!("{text} + {} more...", count - METRICS_SHOWN_MAX).into(),
         _ => text.into(),
     }
 }
 
-fn one(spec: &Value, status: &Value) -> String {
+fn format_metric(spec: &Value, status: &Value) -> String {
     let (field, of_resource) = match spec.str_at(&["type"]) {
         "External" => ("external", false),
         "Pods" => ("pods", false),

@@ -8,23 +8,23 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, Natives};
 use knarr_value::{Quantity, Value};
 
-use crate::pod::container_name;
+use crate::pod::validate_container_resource_name;
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("autoscalerMetric", Rule::Plain(metric)),
-        ("autoscalerTarget", Rule::Plain(target)),
-        ("containerResource", Rule::Plain(resource)),
-        ("groupVersion", Rule::Plain(group_version)),
-        ("positiveQuantity", Rule::Plain(positive)),
+        ("autoscalerMetric", Rule::Plain(validate_metric_spec)),
+        ("autoscalerTarget", Rule::Plain(validate_scale_target)),
+        ("containerResource", Rule::Plain(validate_resource)),
+        ("groupVersion", Rule::Plain(validate_group_version)),
+        ("positiveQuantity", Rule::Plain(validate_positive)),
     ],
-    defaults: &[("autoscalerBehavior", versions::complete)],
+    defaults: &[("autoscalerBehavior", versions::default_behavior)],
     steps: &[
         ("autoscalerV2", |hpa, _| versions::to_v2(hpa)),
-        ("autoscalerAsRead", versions::as_read),
-        ("autoscalerStatusAsRead", versions::status_as_read),
+        ("autoscalerAsRead", versions::round_trip),
+        ("autoscalerStatusAsRead", versions::round_trip_status),
     ],
-    cells: &[("autoscaler.reference", cells::reference), ("autoscaler.metrics", cells::metrics)],
+    cells: &[("autoscaler.reference", cells::reference_cell), ("autoscaler.metrics", cells::metrics_cell)],
     conversions: &[("autoscalerV1", Conversion { to_stored: versions::to_v2, from_stored: versions::to_v1 })],
     ..Natives::NONE
 };
@@ -39,7 +39,7 @@ const SOURCES: [(&str, &str); 5] = [
 ];
 
 /// Checks a metric: the field of its type is set, and no other.
-fn metric(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_metric_spec(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given: Vec<&str> =
         SOURCES.iter().map(|(_, field)| *field).filter(|field| !scope.get(field).is_null()).collect();
     let expected = SOURCES.iter().find(|(kind, _)| *kind == scope.text("type")).map(|(_, field)| *field);
@@ -55,7 +55,7 @@ fn metric(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks that the scale target has an API group. A ReplicationController and an already stored value need none.
-fn target(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_scale_target(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (reference, path) = (scope.get("scaleTargetRef"), scope.path.field("scaleTargetRef"));
     let field = |name: &str, of: &Value| of.str_at(&[name]).to_owned();
     let old = scope.old.and_then(|old| old.get("scaleTargetRef"));
@@ -73,7 +73,7 @@ fn target(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// A group and a version, or only a version.
-fn group_version(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_group_version(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let version = scope.value.as_str().unwrap_or("");
     if version.matches('/').count() > 1 {
         let why = format!("unexpected GroupVersion string: {version}");
@@ -82,12 +82,12 @@ fn group_version(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The name of a resource that containers can request.
-fn resource(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    container_name(scope.value.as_str().unwrap_or(""), &scope.path.text(), errors);
+fn validate_resource(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    validate_container_resource_name(scope.value.as_str().unwrap_or(""), &scope.path.text(), errors);
 }
 
 /// An amount greater than zero.
-fn positive(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_positive(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(amount) = scope.value.as_str().and_then(|text| Quantity::parse(text).ok()) else { return };
     if amount.is_zero() || amount.is_negative() {
         errors.push(FieldError::invalid(scope.path.text(), amount.canonical(), "must be positive"));

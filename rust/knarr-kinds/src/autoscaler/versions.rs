@@ -10,7 +10,7 @@ const METRICS: &str = "autoscaling.alpha.kubernetes.io/metrics";
 const BEHAVIOR: &str = "autoscaling.alpha.kubernetes.io/behavior";
 const CURRENT: &str = "autoscaling.alpha.kubernetes.io/current-metrics";
 const CONDITIONS: &str = "autoscaling.alpha.kubernetes.io/conditions";
-const OURS: [&str; 6] = [
+const CONVERSION_ANNOTATIONS: [&str; 6] = [
     METRICS,
     BEHAVIOR,
     CURRENT,
@@ -22,7 +22,7 @@ const OURS: [&str; 6] = [
 const CPU_DEFAULT: i64 = 80;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Form {
+enum FieldType {
     Text,
     Number,
     Quantity,
@@ -30,11 +30,11 @@ enum Form {
 }
 
 /// A field of a metric: its name in v1, its path in v2, and whether v1 always shows it.
-type Field = (&'static str, &'static [&'static str], Form, bool);
+type Field = (&'static str, &'static [&'static str], FieldType, bool);
 /// A metric's type, and its v1 description in the spec and in the status.
 type Source = (&'static str, &'static str, &'static [Field], &'static [Field]);
 
-use Form::{Number, Quantity, Struct, Text};
+use FieldType::{Number, Quantity, Struct, Text};
 
 const SOURCES: [Source; 5] = [
     (
@@ -118,16 +118,16 @@ const SOURCES: [Source; 5] = [
 ];
 
 /// Normalizes a v1 object by a round trip through v2. Annotations for fields that an update may not change are kept.
-pub fn as_read(hpa: &mut Value, old: Option<&Value>) {
-    keep(hpa, old, [CURRENT, CONDITIONS]);
+pub fn round_trip(hpa: &mut Value, old: Option<&Value>) {
+    keep_annotations(hpa, old, [CURRENT, CONDITIONS]);
 }
 
 /// Normalizes a v1 object on a status update.
-pub fn status_as_read(hpa: &mut Value, old: Option<&Value>) {
-    keep(hpa, old, [METRICS, BEHAVIOR]);
+pub fn round_trip_status(hpa: &mut Value, old: Option<&Value>) {
+    keep_annotations(hpa, old, [METRICS, BEHAVIOR]);
 }
 
-fn keep(hpa: &mut Value, old: Option<&Value>, notes: [&str; 2]) {
+fn keep_annotations(hpa: &mut Value, old: Option<&Value>, notes: [&str; 2]) {
     for name in notes {
         let place = ["metadata", "annotations", name];
         match old.and_then(|old| old.path(&place)).cloned() {
@@ -137,13 +137,13 @@ fn keep(hpa: &mut Value, old: Option<&Value>, notes: [&str; 2]) {
     }
     to_v2(hpa);
     if let Some(spec) = hpa.get_mut("spec") {
-        complete(spec);
+        default_behavior(spec);
     }
     to_v1(hpa);
 }
 
 /// Applied to the spec of v2: if any part of the scaling behavior is set, the rest gets defaults.
-pub fn complete(spec: &mut Value) {
+pub fn default_behavior(spec: &mut Value) {
     let Some(behavior) = spec.get_mut("behavior").filter(|behavior| !behavior.is_null()) else { return };
     let policy = |kind: &str, value: i64| value!({"type": kind, "value": value, "periodSeconds": 15});
     let everything = policy("Percent", 100);
@@ -163,18 +163,18 @@ pub fn complete(spec: &mut Value) {
 }
 
 pub fn to_v2(hpa: &mut Value) {
-    let mut notes = take_notes(hpa);
+    let mut notes = take_annotations(hpa);
     let mut parsed = |name: &str| {
         let text = notes.remove(name)?;
         Some(json::parse(text.as_str()?.as_bytes()).ok()?.value)
     };
     let spec = field_map(hpa, "spec");
-    let mut metrics: Vec<Value> = parsed(METRICS).and_then(|found| metrics_of(&found, false)).unwrap_or_default();
+    let mut metrics: Vec<Value> = parsed(METRICS).and_then(|found| metrics_to_v2(&found, false)).unwrap_or_default();
     if let Some(percent) = spec.remove("targetCPUUtilizationPercentage").filter(|percent| !percent.is_null()) {
-        metrics.push(cpu(&percent));
+        metrics.push(cpu_metric(&percent));
     }
     if metrics.is_empty() {
-        metrics.push(cpu(&Value::Int(CPU_DEFAULT)));
+        metrics.push(cpu_metric(&Value::Int(CPU_DEFAULT)));
     }
     spec.insert("metrics", metrics);
     if let Some(behavior) = parsed(BEHAVIOR).as_ref().and_then(behavior_from_go) {
@@ -188,7 +188,7 @@ pub fn to_v2(hpa: &mut Value) {
             "resource": {"name": "cpu", "current": {"averageUtilization": (percent)}},
         })],
     };
-    if let Some(found) = parsed(CURRENT).and_then(|found| metrics_of(&found, true)) {
+    if let Some(found) = parsed(CURRENT).and_then(|found| metrics_to_v2(&found, true)) {
         current = found;
     }
     status.insert("currentMetrics", if current.is_empty() { Value::Null } else { Value::List(current) });
@@ -201,7 +201,7 @@ pub fn to_v2(hpa: &mut Value) {
 }
 
 pub fn to_v1(hpa: &mut Value) {
-    let mut notes = take_notes(hpa);
+    let mut notes = take_annotations(hpa);
     notes.clear();
     let mut note = |name: &str, value: Value| {
         drop(notes.insert(name, String::from_utf8_lossy(&json::to_vec(&value)).into_owned()))
@@ -257,12 +257,12 @@ pub fn to_v1(hpa: &mut Value) {
 }
 
 /// Removes and returns the annotations that represent v2 fields.
-fn take_notes(hpa: &mut Value) -> Map {
+fn take_annotations(hpa: &mut Value) -> Map {
     let mut notes = Map::new();
     let Some(annotations) = hpa.path_mut(&["metadata", "annotations"]).and_then(Value::as_map_mut) else {
         return notes;
     };
-    for name in OURS {
+    for name in CONVERSION_ANNOTATIONS {
         if let Some(text) = annotations.remove(name) {
             notes.insert(name, text);
         }
@@ -289,13 +289,13 @@ fn list(value: Option<Value>) -> Vec<Value> {
     }
 }
 
-fn cpu(percent: &Value) -> Value {
+fn cpu_metric(percent: &Value) -> Value {
     let target = value!({"type": "Utilization", "averageUtilization": (percent.clone())});
     value!({"type": "Resource", "resource": {"name": "cpu", "target": (target)}})
 }
 
 /// Converts the metrics of a v1 annotation. Returns None if they are malformed.
-fn metrics_of(found: &Value, status: bool) -> Option<Vec<Value>> {
+fn metrics_to_v2(found: &Value, status: bool) -> Option<Vec<Value>> {
     found.as_list()?.iter().map(|metric| metric_to_v2(metric, status)).collect()
 }
 
@@ -308,7 +308,7 @@ fn metric_to_v2(metric: &Value, status: bool) -> Option<Value> {
         let mut out = Value::Map(Map::new());
         for (old, way, form, _) in if status { state } else { spec } {
             let Some(value) = source.get(old).filter(|value| !value.is_null()) else { continue };
-            out.set_path(way, checked(value, *form)?);
+            out.set_path(way, check_type(value, *form)?);
         }
         if !status {
             out.set_path(&["target", "type"], target_type(name, &out));
@@ -330,7 +330,7 @@ fn target_type(source: &str, out: &Value) -> &'static str {
 }
 
 /// The value, if it has this form.
-fn checked(value: &Value, form: Form) -> Option<Value> {
+fn check_type(value: &Value, form: FieldType) -> Option<Value> {
     match (form, value) {
         (Text, Value::Str(_)) | (Number, Value::Int(_)) | (Struct, Value::Map(_)) => Some(value.clone()),
         (Quantity, Value::Str(text)) => knarr_value::quantity::canonicalize(text).ok().map(Value::Str),
@@ -396,14 +396,14 @@ fn behavior_from_go(found: &Value) -> Option<Value> {
         ];
         for (go, name, form) in fields {
             if let Some(value) = get(&given, go) {
-                rules.insert(name, checked(&value, form)?);
+                rules.insert(name, check_type(&value, form)?);
             }
         }
         if let Some(policies) = get(&given, "Policies") {
             let policy = |policy: &Value| {
-                let kind = checked(&get(policy, "Type")?, Text)?;
+                let kind = check_type(&get(policy, "Type")?, Text)?;
                 let (value, period) =
-                    (checked(&get(policy, "Value")?, Number)?, checked(&get(policy, "PeriodSeconds")?, Number)?);
+                    (check_type(&get(policy, "Value")?, Number)?, check_type(&get(policy, "PeriodSeconds")?, Number)?);
                 Some(value!({"type": (kind), "value": (value), "periodSeconds": (period)}))
             };
             rules.insert("policies", policies.as_list()?.iter().map(policy).collect::<Option<Vec<_>>>()?);

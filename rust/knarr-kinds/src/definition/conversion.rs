@@ -8,7 +8,7 @@ use knarr_schema::FieldError;
 use knarr_schema::path::Path;
 use knarr_value::Value;
 
-use super::{is, is_established};
+use super::{is_established, is_true};
 use crate::{text, webhook};
 
 const NULL: &Value = &Value::Null;
@@ -20,7 +20,7 @@ pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Ve
         return;
     }
     let (strategy, here) = (text(given, "strategy"), path.child("strategy"));
-    if strategy != "None" && is(spec, "preserveUnknownFields") {
+    if strategy != "None" && is_true(spec, "preserveUnknownFields") {
         let detail = "must be None if spec.preserveUnknownFields is true";
         errors.push(FieldError::invalid(here.as_str(), strategy, detail));
     }
@@ -49,8 +49,8 @@ pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Ve
     } else {
         webhook::check_client(config, &config_path, errors);
         // An invalid CA bundle is accepted until the definition is established, but keeps it from becoming so.
-        let must = old.is_some_and(is_established) && untrusted(before("clientConfig")).is_none();
-        if let Some(why) = untrusted(config).filter(|_| must) {
+        let must = old.is_some_and(is_established) && ca_bundle_error(before("clientConfig")).is_none();
+        if let Some(why) = ca_bundle_error(config).filter(|_| must) {
             let bundle = config.get("caBundle").cloned().unwrap_or_default();
             errors.push(FieldError::invalid(config_path.child("caBundle"), bundle, why));
         }
@@ -65,13 +65,13 @@ pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Ve
 }
 
 /// Returns why a webhook's `caBundle` is unusable. An empty bundle selects the system's CAs.
-fn untrusted(config: &Value) -> Option<String> {
+fn ca_bundle_error(config: &Value) -> Option<String> {
     let bundle = STANDARD.decode(text(config, "caBundle")).unwrap_or_default();
     if bundle.is_empty() {
         return None;
     }
     let mut checked = Vec::new();
-    for der in blocks(&String::from_utf8_lossy(&bundle)) {
+    for der in pem_blocks(&String::from_utf8_lossy(&bundle)) {
         checked.push(check_certificate(&der).err()?);
     }
     Some(match checked.first() {
@@ -81,7 +81,7 @@ fn untrusted(config: &Value) -> Option<String> {
 }
 
 /// The certificates of a PEM file, decoded.
-fn blocks(text: &str) -> Vec<Vec<u8>> {
+fn pem_blocks(text: &str) -> Vec<Vec<u8>> {
     let (begin, end) = ("-----BEGIN CERTIFICATE-----", "-----END CERTIFICATE-----");
     let inner = text.split(begin).skip(1).filter_map(|block| Some(block.split_once(end)?.0));
     let decoded = inner.map(|text| STANDARD.decode(text.split_ascii_whitespace().collect::<String>()));
@@ -93,7 +93,7 @@ fn blocks(text: &str) -> Vec<Vec<u8>> {
 fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     const SEQUENCE: u8 = 0x30;
     const BIT_STRING: u8 = 0x03;
-    let Some((SEQUENCE, mut rest, after)) = element(der) else { return Err("malformed certificate") };
+    let Some((SEQUENCE, mut rest, after)) = read_der_element(der) else { return Err("malformed certificate") };
     if !after.is_empty() {
         return Err("trailing data");
     }
@@ -102,7 +102,7 @@ fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
         (SEQUENCE, "malformed signature algorithm identifier"),
         (BIT_STRING, "malformed signature"),
     ] {
-        match element(rest) {
+        match read_der_element(rest) {
             Some((tag, _, after)) if tag == wanted => rest = after,
             _ => return Err(why),
         }
@@ -111,7 +111,7 @@ fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
 }
 
 /// The first element of DER: its tag, its content, and what follows it.
-fn element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+fn read_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[tag, length], rest) = der.split_first_chunk::<2>()?;
     let (length, rest) = if length < 0x80 {
         (usize::from(length), rest)
@@ -130,7 +130,7 @@ mod tests {
     use knarr_value::value;
 
     fn reason(pem: &str) -> Option<String> {
-        untrusted(&value!({"caBundle": (STANDARD.encode(pem))}))
+        ca_bundle_error(&value!({"caBundle": (STANDARD.encode(pem))}))
     }
 
     #[test]

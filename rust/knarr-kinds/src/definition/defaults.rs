@@ -8,9 +8,9 @@ use knarr_schema::path::Path;
 use knarr_value::Value;
 
 /// Checks the defaults in the schema of a kind. Its metadata may have none, which is checked elsewhere.
-pub fn of_kind(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_root(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &root.default {
-        one(root, default, &path.field("default"), errors);
+        validate_default(root, default, &path.field("default"), errors);
     }
     for (name, below) in root.properties.iter().filter(|(name, _)| name.as_str() != "metadata") {
         check(below, &path.field("properties").key(name), errors);
@@ -20,9 +20,9 @@ pub fn of_kind(root: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 /// Checks the defaults of a schema and of all below it.
 fn check(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(default) = &node.default {
-        one(node, default, &path.field("default"), errors);
+        validate_default(node, default, &path.field("default"), errors);
     }
-    if !node.fills {
+    if !node.has_defaults {
         return;
     }
     if let Some(items) = &node.items {
@@ -33,14 +33,14 @@ fn check(node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn one(node: &Node, default: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_default(node: &Node, default: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut pruned = default.clone();
     prune::prune(&mut pruned, Some(node), false, &Path::ROOT, &mut Vec::new());
     if pruned != *default {
         errors.push(FieldError::invalid(path.text(), default.clone(), "must not have unknown fields"));
     }
     let before = errors.len();
-    lists::one(default, node, path, errors);
+    lists::validate_subtree(default, node, path, errors);
     if errors.len() == before {
         errors.extend(check::check(node, default, &path.text(), None));
     }

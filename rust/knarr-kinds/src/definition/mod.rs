@@ -9,7 +9,7 @@ mod rules;
 mod spec;
 mod structural;
 
-use knarr_schema::behavior::{Behavior, Deletion, Going};
+use knarr_schema::behavior::{Behavior, DeleteAction, Deletion};
 use knarr_schema::library::Rule;
 use knarr_schema::metadata;
 use knarr_schema::path::Path;
@@ -18,25 +18,25 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::{Value, value};
 use serde::Deserialize;
 
-use crate::{behavior, list, text};
+use crate::{build_behavior, list, text};
 
 pub const NATIVES: Natives = Natives {
-    rules: &[("definition", Rule::Plain(definition)), ("definitionNames", Rule::Plain(spec::names))],
-    defaults: &[("definition", fill)],
-    steps: &[("storedVersions", remember_stored)],
-    behaviors: &[("definition", behavior::<Definitions>)],
+    rules: &[("definition", Rule::Plain(validate_definition)), ("definitionNames", Rule::Plain(spec::validate_names))],
+    defaults: &[("definition", set_defaults)],
+    steps: &[("storedVersions", record_storage_version)],
+    behaviors: &[("definition", build_behavior::<DefinitionBehavior>)],
     ..Natives::NONE
 };
 
 /// The finalizer that is removed when no objects of the kind are left.
-const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
-const APPROVED: &str = "api-approved.kubernetes.io";
+const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
+const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
 fn versions(definition: &Value) -> &[Value] {
     definition.path(&["spec", "versions"]).and_then(Value::as_list).unwrap_or_default()
 }
 
-fn is(value: &Value, field: &str) -> bool {
+fn is_true(value: &Value, field: &str) -> bool {
     value.get(field).and_then(Value::as_bool) == Some(true)
 }
 
@@ -46,11 +46,11 @@ fn is_established(definition: &Value) -> bool {
     conditions.iter().any(|one| text(one, "type") == "Established" && text(one, "status") == "True")
 }
 
-fn stored(definition: &Value) -> Option<&str> {
-    versions(definition).iter().find(|version| is(version, "storage")).map(|version| text(version, "name"))
+fn storage_version(definition: &Value) -> Option<&str> {
+    versions(definition).iter().find(|version| is_true(version, "storage")).map(|version| text(version, "name"))
 }
 
-fn fill(definition: &mut Value) {
+fn set_defaults(definition: &mut Value) {
     let Some(spec) = definition.get_mut("spec") else { return };
     let kind = spec.str_at(&["names", "kind"]).to_owned();
     if spec.str_at(&["names", "singular"]).is_empty() && !kind.is_empty() {
@@ -68,12 +68,12 @@ fn fill(definition: &mut Value) {
     {
         service.set_path(&["port"], 443);
     }
-    remember_stored(definition, None);
+    record_storage_version(definition, None);
 }
 
 /// Adds the storage version to `status.storedVersions`, where it stays until its objects are migrated.
-fn remember_stored(definition: &mut Value, _old: Option<&Value>) {
-    let Some(name) = stored(definition).map(str::to_owned) else { return };
+fn record_storage_version(definition: &mut Value, _old: Option<&Value>) {
+    let Some(name) = storage_version(definition).map(str::to_owned) else { return };
     let known = definition.path(&["status", "storedVersions"]).and_then(Value::as_list).unwrap_or_default();
     if !known.iter().any(|version| version.as_str() == Some(&name)) {
         let mut known = known.to_vec();
@@ -83,7 +83,7 @@ fn remember_stored(definition: &mut Value, _old: Option<&Value>) {
 }
 
 /// Validates a definition, except for its standard metadata.
-fn definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let new = scope.value;
     let spec = new.get("spec").unwrap_or(&Value::Null);
     let names = spec.get("names").unwrap_or(&Value::Null);
@@ -92,21 +92,21 @@ fn definition(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid("metadata.name", name, "must be spec.names.plural+\".\"+spec.group"));
     }
     let path = Path::ROOT.field("spec");
-    spec::spec(spec, &path, errors);
+    spec::validate_spec(spec, &path, errors);
     conversion::check(spec, scope.old, &path.field("conversion"), errors);
     if let Some(old) = scope.old {
-        spec::unchanged(spec, old, &path, errors);
+        spec::validate_immutable_fields(spec, old, &path, errors);
     }
-    stored_versions(new, errors);
-    approval(new, scope.old, errors);
-    if is(spec, "preserveUnknownFields") {
+    validate_stored_versions(new, errors);
+    validate_approval(new, scope.old, errors);
+    if is_true(spec, "preserveUnknownFields") {
         let detail =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
         errors.push(FieldError::invalid("spec.preserveUnknownFields", true, detail));
     }
 }
 
-fn stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
+fn validate_stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
     let known = new.path(&["status", "storedVersions"]).cloned().unwrap_or_default();
     let path = "status.storedVersions";
     let all = known.as_list().unwrap_or_default();
@@ -114,12 +114,13 @@ fn stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::invalid(path, known.clone(), "must have at least one stored version"));
         return;
     }
-    let stored = versions(new).iter().filter(|version| is(version, "storage")).map(|version| text(version, "name"));
+    let stored =
+        versions(new).iter().filter(|version| is_true(version, "storage")).map(|version| text(version, "name"));
     // Cap the errors, because each prints the whole list. Only one storage version is valid anyway.
     for name in stored.take(8).filter(|name| !all.iter().any(|version| version.as_str() == Some(name))) {
         errors.push(FieldError::invalid(path, known.clone(), format!("must have the storage version {name}")));
     }
-    let declared = crate::by_field(versions(new), "name");
+    let declared = crate::index_by_field(versions(new), "name");
     for (index, version) in all.iter().enumerate() {
         let name = version.as_str().unwrap_or("");
         if !declared.contains_key(name) {
@@ -139,8 +140,8 @@ enum Approval {
     Given,
 }
 
-fn approved(definition: &Value) -> Approval {
-    let said = definition.str_at(&["metadata", "annotations", APPROVED]);
+fn approval_state(definition: &Value) -> Approval {
+    let said = definition.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
     let url = said
         .split_once("://")
         .is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.starts_with('/') && !rest.is_empty());
@@ -152,19 +153,21 @@ fn approved(definition: &Value) -> Approval {
 }
 
 /// Kubernetes' own groups are protected by an annotation.
-fn approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
+fn validate_approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
     let group = new.str_at(&["spec", "group"]);
     let within = |domain: &str| group == domain || group.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
-    if !within("k8s.io") && !within("kubernetes.io") || old.is_some_and(|old| approved(old) == approved(new)) {
+    if !within("k8s.io") && !within("kubernetes.io")
+        || old.is_some_and(|old| approval_state(old) == approval_state(new))
+    {
         return;
     }
-    let path = format!("metadata.annotations[{APPROVED}]");
+    let path = format!("metadata.annotations[{APPROVAL_ANNOTATION}]");
     let see = "see https://github.com/kubernetes/enhancements/pull/1111";
-    let begin = format!("protected groups must have approval annotation \"{APPROVED}\"");
-    match approved(new) {
+    let begin = format!("protected groups must have approval annotation \"{APPROVAL_ANNOTATION}\"");
+    match approval_state(new) {
         Approval::Missing => errors.push(FieldError::required(path, format!("{begin}, {see}"))),
         Approval::Invalid => {
-            let said = new.str_at(&["metadata", "annotations", APPROVED]);
+            let said = new.str_at(&["metadata", "annotations", APPROVAL_ANNOTATION]);
             let detail = format!("{begin} with either a URL or a reason starting with \"unapproved\", {see}");
             errors.push(FieldError::invalid(path, said, detail));
         }
@@ -173,25 +176,25 @@ fn approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
 }
 
 /// The errors of a DNS-1035 label, in one text.
-fn label(value: &str) -> Option<String> {
+fn dns_label_error(value: &str) -> Option<String> {
     let errors = formats::dns1035_label(value);
     (!errors.is_empty()).then(|| errors.join(","))
 }
 
 /// A deleted definition remains until all objects of its kind are gone.
 #[derive(Deserialize)]
-struct Definitions {}
+struct DefinitionBehavior {}
 
-impl Behavior for Definitions {
-    fn delete(&self, old: &Value, deletion: &Deletion<'_>) -> Option<Going> {
-        if metadata::deleting(old) {
+impl Behavior for DefinitionBehavior {
+    fn delete(&self, old: &Value, deletion: &Deletion<'_>) -> Option<DeleteAction> {
+        if metadata::is_deleting(old) {
             return None;
         }
         let mut new = old.clone();
         metadata::set(&mut new, "deletionTimestamp", metadata::timestamp(deletion.now));
         let mut finalizers: Vec<String> = metadata::finalizers(old).map(str::to_owned).collect();
-        if !finalizers.iter().any(|finalizer| finalizer == CLEANUP) {
-            finalizers.push(CLEANUP.to_owned());
+        if !finalizers.iter().any(|finalizer| finalizer == CLEANUP_FINALIZER) {
+            finalizers.push(CLEANUP_FINALIZER.to_owned());
         }
         metadata::set_finalizers(&mut new, &finalizers);
         let status = new.get("status").cloned().unwrap_or_default();
@@ -205,6 +208,6 @@ impl Behavior for Definitions {
             "message": "CustomResourceDefinition marked for deletion; CustomResource deletion will begin soon",
         }));
         new.set_path(&["status", "conditions"], Value::List(conditions));
-        Some(Going::Mark(new))
+        Some(DeleteAction::Mark(new))
     }
 }

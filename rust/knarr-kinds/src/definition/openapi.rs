@@ -8,15 +8,15 @@ use knarr_schema::path::Path;
 use knarr_schema::rules::is_unset;
 use knarr_value::Value;
 
-use super::structural::{part, properties};
-use super::{defaults, is, rules, structural};
+use super::structural::{properties, subschema};
+use super::{defaults, is_true, rules, structural};
 use crate::{list, text};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 
 /// Restrictions that depend on a schema's position.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct SchemaContext<'a> {
     /// The reason why a default is forbidden here, if it is.
     no_default: Option<&'a str>,
     /// The schema is within apiVersion, kind or metadata.
@@ -25,28 +25,28 @@ struct Place<'a> {
 
 /// Validates a version's `{openAPIV3Schema: ...}`. `status` says whether it has a status subresource.
 pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    let Some(schema) = part(given, "openAPIV3Schema") else { return };
+    let Some(schema) = subschema(given, "openAPIV3Schema") else { return };
     let here = path.field("openAPIV3Schema");
     if status {
-        at_root(schema, path, errors);
+        validate_root(schema, path, errors);
     }
-    if is(schema, "nullable") {
+    if is_true(schema, "nullable") {
         errors.push(FieldError::forbidden(here.child("nullable"), "nullable cannot be true at the root"));
     }
     let found = structural::check(schema, &here);
     if found.is_empty() {
-        defaults::of_kind(&Node::build(schema, true), &here, errors);
+        defaults::validate_root(&Node::build(schema, true), &here, errors);
     }
     let structural = found.is_empty();
     errors.extend(found);
-    each(schema, &here, true, Place { no_default: None, in_meta: false }, errors);
+    validate_schema(schema, &here, true, SchemaContext { no_default: None, in_meta: false }, errors);
     if structural {
         rules::compile(schema, &here, errors);
     }
 }
 
 /// With a status subresource, the status is validated alone, so the root may not have constraints across fields.
-fn at_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const ALLOWED: [(&str, &str); 22] = [
         ("Description", "description"),
         ("Type", "type"),
@@ -90,8 +90,14 @@ fn at_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn each(schema: &Value, path: &Path<'_>, root: bool, place: Place<'_>, errors: &mut Vec<FieldError>) {
-    supported(schema, path, place, errors);
+fn validate_schema(
+    schema: &Value,
+    path: &Path<'_>,
+    root: bool,
+    place: SchemaContext<'_>,
+    errors: &mut Vec<FieldError>,
+) {
+    validate_supported(schema, path, place, errors);
     let additional = schema.get("additionalProperties").filter(|inner| !inner.is_null());
     if let Some(additional) = additional {
         if properties(schema).next().is_some() && *additional != Value::Bool(true) {
@@ -99,40 +105,40 @@ fn each(schema: &Value, path: &Path<'_>, root: bool, place: Place<'_>, errors: &
             errors.push(FieldError::forbidden(path.child("additionalProperties"), detail));
         }
         let below = if place.in_meta {
-            Place { no_default: Some("inside additionalProperties applying to object metadata"), ..place }
+            SchemaContext { no_default: Some("inside additionalProperties applying to object metadata"), ..place }
         } else {
             place
         };
         if additional.as_map().is_some() {
-            each(additional, &path.field("additionalProperties"), false, below, errors);
+            validate_schema(additional, &path.field("additionalProperties"), false, below, errors);
         }
     }
     for (name, inner) in properties(schema) {
         let typical = matches!(name, "metadata" | "kind" | "apiVersion");
-        let in_meta = place.in_meta || (typical && (root || is(schema, "x-kubernetes-embedded-resource")));
+        let in_meta = place.in_meta || (typical && (root || is_true(schema, "x-kubernetes-embedded-resource")));
         let why = format!("in top-level {name}");
         let no_default = if root && typical { Some(why.as_str()) } else { place.no_default };
         let here = path.field("properties");
-        each(inner, &here.key(name), false, Place { no_default, in_meta }, errors);
+        validate_schema(inner, &here.key(name), false, SchemaContext { no_default, in_meta }, errors);
     }
-    if let Some(not) = part(schema, "not") {
-        each(not, &path.field("not"), false, place, errors);
+    if let Some(not) = subschema(schema, "not") {
+        validate_schema(not, &path.field("not"), false, place, errors);
     }
     for name in ["allOf", "oneOf", "anyOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
-            each(one, &path.field(name).index(index), false, place, errors);
+            validate_schema(one, &path.field(name).index(index), false, place, errors);
         }
     }
-    if let Some(items) = part(schema, "items") {
-        each(items, &path.field("items"), false, place, errors);
+    if let Some(items) = subschema(schema, "items") {
+        validate_schema(items, &path.field("items"), false, place, errors);
     }
-    extensions(schema, path, errors);
-    map_keys(schema, path, errors);
-    rules::texts(schema, path, errors);
+    validate_extensions(schema, path, errors);
+    validate_map_keys(schema, path, errors);
+    rules::validate_texts(schema, path, errors);
 }
 
 /// Rejects the JSON Schema keywords that Kubernetes does not support.
-fn supported(schema: &Value, path: &Path<'_>, place: Place<'_>, errors: &mut Vec<FieldError>) {
+fn validate_supported(schema: &Value, path: &Path<'_>, place: SchemaContext<'_>, errors: &mut Vec<FieldError>) {
     let kind = text(schema, "type");
     if !kind.is_empty() && !TYPES.contains(&kind) {
         errors.push(FieldError::not_supported(path.child("type"), kind, &TYPES));
@@ -152,18 +158,18 @@ fn supported(schema: &Value, path: &Path<'_>, place: Place<'_>, errors: &mut Vec
     if !list(schema, "items").is_empty() {
         errors.push(FieldError::forbidden(path.child("items"), "items must be a schema object and not an array"));
     }
-    if place.in_meta && is(schema, "x-kubernetes-embedded-resource") {
+    if place.in_meta && is_true(schema, "x-kubernetes-embedded-resource") {
         let detail = "must not be used inside of resource meta";
         errors.push(FieldError::forbidden(path.child("x-kubernetes-embedded-resource"), detail));
     }
-    if is(schema, "uniqueItems") {
+    if is_true(schema, "uniqueItems") {
         let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
         errors.push(FieldError::forbidden(path.child("uniqueItems"), detail));
     }
 }
 
 /// `x-kubernetes-map-type` and `x-kubernetes-list-type`.
-fn extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(false)) {
         let here = path.child("x-kubernetes-preserve-unknown-fields");
         errors.push(FieldError::invalid(here, false, "must be true or undefined"));
@@ -182,7 +188,7 @@ fn extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
             } else {
                 FieldError::invalid(path.child("type"), kind, detail)
             });
-        } else if let ("set", Some(items)) = (given, part(schema, "items")) {
+        } else if let ("set", Some(items)) = (given, subschema(schema, "items")) {
             let here = path.field("items");
             let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
             let of_items = items.get("x-kubernetes-list-type").cloned().unwrap_or_default();
@@ -203,7 +209,7 @@ fn extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The keys of a list that is a map.
-fn map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let keys: Vec<&str> = list(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str).collect();
     let (kind, typed) = (text(schema, "x-kubernetes-list-type"), path.child("x-kubernetes-list-type"));
     if !keys.is_empty() && kind != "map" {
@@ -215,7 +221,7 @@ fn map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         });
     }
     let here = path.field("items");
-    if matches!(kind, "map" | "set") && part(schema, "items").is_some_and(|items| is(items, "nullable")) {
+    if matches!(kind, "map" | "set") && subschema(schema, "items").is_some_and(|items| is_true(items, "nullable")) {
         let detail = format!("cannot be nullable when x-kubernetes-list-type is {kind}");
         errors.push(FieldError::forbidden(here.child("nullable"), detail));
     }
@@ -227,7 +233,7 @@ fn map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         let detail = "must not be empty if x-kubernetes-list-type is map";
         errors.push(FieldError::required(named.as_str(), detail));
     }
-    let Some(items) = part(schema, "items") else {
+    let Some(items) = subschema(schema, "items") else {
         errors.push(FieldError::required(here.text(), "must have a schema if x-kubernetes-list-type is map"));
         return;
     };
@@ -258,7 +264,7 @@ fn map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
                 "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property";
             errors.push(FieldError::required(here.child("default"), detail));
         }
-        if is(property, "nullable") {
+        if is_true(property, "nullable") {
             let detail = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
             errors.push(FieldError::forbidden(here.child("nullable"), detail));
         }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use knarr_cel::schema::{Decl, Kind};
 use knarr_schema::FieldError;
-use knarr_schema::custom::declared::decl;
+use knarr_schema::custom::cel_types::decl;
 use knarr_schema::custom::rules::{Rule, field_path};
 use knarr_schema::path::Path;
 use knarr_value::{Value, value};
 
-use super::structural::{part, properties};
+use super::structural::{properties, subschema};
 use crate::{list, text};
 
 const RULES: &str = "x-kubernetes-validations";
 /// The limit on one rule's estimated cost, summed over all values that it can apply to.
-const RULE_MAX: u64 = 10_000_000;
+const RULE_COST_MAX: u64 = 10_000_000;
 /// The limit on the estimated cost of all rules in a schema.
-const SCHEMA_MAX: u64 = 100_000_000;
+const SCHEMA_COST_MAX: u64 = 100_000_000;
 const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
 /// Checks the texts of the rules at a schema.
-pub fn texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let here = path.field(RULES);
     for (index, rule) in list(schema, RULES).iter().enumerate() {
         let at = here.index(index);
@@ -66,11 +66,11 @@ pub fn texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 /// uncertain.
 pub fn compile(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let wrong: BTreeSet<String> = errors.iter().map(|error| error.path.clone()).collect();
-    let mut walk = Walk { wrong, errors, total: 0, costly: Vec::new() };
-    let root = Place { decl: None, count: Some(1), uncorrelated: None };
-    walk.schema(schema, path, true, root);
-    let Walk { total, mut costly, .. } = walk;
-    if total <= SCHEMA_MAX {
+    let mut walk = RuleCompiler { invalid_paths: wrong, errors, total: 0, costly: Vec::new() };
+    let root = SchemaContext { decl: None, count: Some(1), uncorrelated: None };
+    walk.visit_schema(schema, path, true, root);
+    let RuleCompiler { total, mut costly, .. } = walk;
+    if total <= SCHEMA_COST_MAX {
         return;
     }
     costly.sort_by(|(_, a), (_, b)| b.cmp(a));
@@ -79,11 +79,11 @@ pub fn compile(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         errors.push(FieldError::forbidden(path, detail));
     }
     let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-    errors.push(FieldError::forbidden(path.text(), excess(what, total, SCHEMA_MAX)));
+    errors.push(FieldError::forbidden(path.text(), cost_limit_message(what, total, SCHEMA_COST_MAX)));
 }
 
 /// The type and cardinality of the values that a schema describes.
-struct Place {
+struct SchemaContext {
     /// The CEL declaration, if it has been built yet.
     decl: Option<Arc<Decl>>,
     /// The maximum number of such values; None if the schema sets no limit.
@@ -92,15 +92,15 @@ struct Place {
     uncorrelated: Option<String>,
 }
 
-struct Walk<'a> {
-    wrong: BTreeSet<String>,
+struct RuleCompiler<'a> {
+    invalid_paths: BTreeSet<String>,
     errors: &'a mut Vec<FieldError>,
     total: u64,
     costly: Vec<(String, u64)>,
 }
 
-impl Walk<'_> {
-    fn schema(&mut self, schema: &Value, path: &Path<'_>, object: bool, mut place: Place) {
+impl RuleCompiler<'_> {
+    fn visit_schema(&mut self, schema: &Value, path: &Path<'_>, object: bool, mut place: SchemaContext) {
         if !schema_has_rules(schema) {
             return;
         }
@@ -113,41 +113,41 @@ impl Walk<'_> {
             "array" => limit("maxItems"),
             _ => Some(1),
         };
-        let below = |decl: Option<&Arc<Decl>>, uncorrelated| Place {
+        let below = |decl: Option<&Arc<Decl>>, uncorrelated| SchemaContext {
             decl: decl.cloned(),
             count: place.count.zip(each).map(|(a, b)| a.saturating_mul(b)),
             uncorrelated,
         };
-        if let Some(values) = part(schema, "additionalProperties") {
+        if let Some(values) = subschema(schema, "additionalProperties") {
             let inner = match &decl.kind {
                 Kind::Map(inner) => Some(inner),
                 _ => None,
             };
             let next = below(inner, place.uncorrelated.clone());
-            self.schema(values, &path.field("additionalProperties"), false, next);
+            self.visit_schema(values, &path.field("additionalProperties"), false, next);
         }
         let here = path.field("properties");
         for (name, inner) in properties(schema) {
             let field = decl.json_field(name).filter(|field| field.name.is_some()).map(|field| &field.decl);
-            self.schema(inner, &here.key(name), false, below(field, place.uncorrelated.clone()));
+            self.visit_schema(inner, &here.key(name), false, below(field, place.uncorrelated.clone()));
         }
-        if let Some(items) = part(schema, "items") {
+        if let Some(items) = subschema(schema, "items") {
             let inner = match &decl.kind {
                 Kind::List(inner, _) => Some(inner),
                 _ => None,
             };
             let keyed = text(schema, "x-kubernetes-list-type") == "map";
             let uncorrelated = place.uncorrelated.clone().or_else(|| (!keyed).then(|| path.text()));
-            self.schema(items, &path.field("items"), false, below(inner, uncorrelated));
+            self.visit_schema(items, &path.field("items"), false, below(inner, uncorrelated));
         }
         let own = path.text();
-        let clean = !self.wrong.range(own.clone()..).next().is_some_and(|wrong| wrong.starts_with(&own));
+        let clean = !self.invalid_paths.range(own.clone()..).next().is_some_and(|wrong| wrong.starts_with(&own));
         if clean && !list(schema, RULES).is_empty() {
-            self.rules(schema, &path.field(RULES), &decl, &place);
+            self.compile_rules(schema, &path.field(RULES), &decl, &place);
         }
     }
 
-    fn rules(&mut self, schema: &Value, path: &Path<'_>, decl: &Arc<Decl>, place: &Place) {
+    fn compile_rules(&mut self, schema: &Value, path: &Path<'_>, decl: &Arc<Decl>, place: &SchemaContext) {
         if !decl.is_known() {
             let detail = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to \
                           convert structural schema to CEL declarations";
@@ -171,13 +171,17 @@ impl Walk<'_> {
             };
             match &rule.expression {
                 Ok(expression) => {
-                    self.cost(at.child("rule"), "estimated rule cost", expression.cost_max().saturating_mul(count))
+                    self.add_cost(at.child("rule"), "estimated rule cost", expression.cost_max().saturating_mul(count))
                 }
                 Err(why) => self.errors.push(FieldError::invalid(at.child("rule"), shown(), why.as_str())),
             }
             match &rule.message {
                 Some(Ok(expression)) => {
-                    self.cost(at.child("messageExpression"), "estimated messageExpression cost", expression.cost_max());
+                    self.add_cost(
+                        at.child("messageExpression"),
+                        "estimated messageExpression cost",
+                        expression.cost_max(),
+                    );
                 }
                 Some(Err(why)) => {
                     self.errors.push(FieldError::invalid(at.child("messageExpression"), shown(), why.as_str()));
@@ -197,12 +201,12 @@ impl Walk<'_> {
         }
     }
 
-    fn cost(&mut self, path: String, what: &str, cost: u64) {
-        if cost > RULE_MAX {
-            self.errors.push(FieldError::forbidden(path.as_str(), excess(what, cost, RULE_MAX)));
+    fn add_cost(&mut self, path: String, what: &str, cost: u64) {
+        if cost > RULE_COST_MAX {
+            self.errors.push(FieldError::forbidden(path.as_str(), cost_limit_message(what, cost, RULE_COST_MAX)));
         }
         self.total = self.total.saturating_add(cost);
-        if cost >= SCHEMA_MAX / 100 {
+        if cost >= SCHEMA_COST_MAX / 100 {
             self.costly.push((path, cost));
         }
     }
@@ -210,11 +214,11 @@ impl Walk<'_> {
 
 fn schema_has_rules(schema: &Value) -> bool {
     !list(schema, RULES).is_empty()
-        || ["additionalProperties", "items"].iter().any(|name| part(schema, name).is_some_and(schema_has_rules))
+        || ["additionalProperties", "items"].iter().any(|name| subschema(schema, name).is_some_and(schema_has_rules))
         || properties(schema).any(|(_, inner)| schema_has_rules(inner))
 }
 
-fn excess(what: &str, cost: u64, limit: u64) -> String {
+fn cost_limit_message(what: &str, cost: u64, limit: u64) -> String {
     let factor = cost as f64 / limit as f64;
     let factor = match factor {
         f if f > 100.0 => "more than 100x".to_owned(),

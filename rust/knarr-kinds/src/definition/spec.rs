@@ -11,18 +11,18 @@ use knarr_schema::rules::{Scope, is_unset};
 use knarr_schema::{FieldError, formats};
 use knarr_value::{Map, Value, value};
 
-use super::{is, is_established, label, openapi};
+use super::{dns_label_error, is_established, is_true, openapi};
 use crate::{list, text};
 
 const NULL: &Value = &Value::Null;
 
 /// Whether a field is the same in all versions.
-fn shared(versions: &[Value], field: &str) -> bool {
+fn is_shared(versions: &[Value], field: &str) -> bool {
     let of = |version: &Value| version.get(field).filter(|value| !is_unset(value)).cloned();
     versions.windows(2).all(|two| of(&two[0]) == of(&two[1]))
 }
 
-pub fn spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let group = text(spec, "group");
     let invalid = formats::dns1123_subdomain(group);
     if group.is_empty() {
@@ -37,7 +37,7 @@ pub fn spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         "Cluster" | "Namespaced" => {}
         other => errors.push(FieldError::not_supported(path.child("scope"), other, &["Cluster", "Namespaced"])),
     }
-    versions(spec, path, errors);
+    validate_versions(spec, path, errors);
     let given = spec.get("names").unwrap_or(NULL);
     let here = path.field("names");
     for field in ["plural", "singular", "kind", "listKind"] {
@@ -48,11 +48,11 @@ pub fn spec(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     check_names(given, &here, errors);
 }
 
-fn versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let all = list(spec, "versions");
     let at = path.field("versions");
     let [schemas, columns, subresources, fields] =
-        ["schema", "additionalPrinterColumns", "subresources", "selectableFields"].map(|field| shared(all, field));
+        ["schema", "additionalPrinterColumns", "subresources", "selectableFields"].map(|field| is_shared(all, field));
     let with_status =
         |version: &Value| version.path(&["subresources", "status"]).is_some_and(|status| !status.is_null());
     for (index, version) in all.iter().enumerate() {
@@ -62,10 +62,10 @@ fn versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
     for (index, version) in all.iter().enumerate() {
         let here = at.index(index);
-        if let Some(why) = label(text(version, "name")) {
+        if let Some(why) = dns_label_error(text(version, "name")) {
             errors.push(FieldError::invalid(here.child("name"), text(version, "name"), why));
         }
-        deprecation(version, &here, errors);
+        validate_deprecation(version, &here, errors);
         if !schemas {
             let schema = version.get("schema").unwrap_or(NULL);
             openapi::check(schema, with_status(version), &here.field("schema"), errors);
@@ -82,18 +82,18 @@ fn versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
     let shown = || match all {
         [] => Value::Null,
-        _ => Value::List(all.iter().map(|one| dumped(one, [schemas, subresources, columns, fields])).collect()),
+        _ => Value::List(all.iter().map(|one| format_version(one, [schemas, subresources, columns, fields])).collect()),
     };
     let names: BTreeSet<&str> = all.iter().map(|version| text(version, "name")).collect();
     if names.len() < all.len() {
         errors.push(FieldError::invalid(at.text(), shown(), "must contain unique version names"));
     }
-    if all.iter().filter(|version| is(version, "storage")).count() != 1 {
+    if all.iter().filter(|version| is_true(version, "storage")).count() != 1 {
         let detail = "must have exactly one version marked as storage version";
         errors.push(FieldError::invalid(at.text(), shown(), detail));
     }
     let Some(first) = all.first() else { return };
-    if let Some(why) = label(text(first, "name")) {
+    if let Some(why) = dns_label_error(text(first, "name")) {
         errors.push(FieldError::invalid(path.child("version"), text(first, "name"), why));
     }
     if schemas {
@@ -112,7 +112,7 @@ fn versions(spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Formats a version like Go's internal struct, for errors. `moved` lists the fields hoisted to the top of the spec.
-fn dumped(version: &Value, moved: [bool; 4]) -> Value {
+fn format_version(version: &Value, moved: [bool; 4]) -> Value {
     let mut out = Map::new();
     let or = |field: &str, missing: Value| version.get(field).cloned().unwrap_or(missing);
     out.insert("Name", or("name", "".into()));
@@ -135,10 +135,10 @@ fn dumped(version: &Value, moved: [bool; 4]) -> Value {
     Value::Map(out)
 }
 
-fn deprecation(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_deprecation(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let Some(warning) = version.get("deprecationWarning").and_then(Value::as_str) else { return };
     let here = || path.child("deprecationWarning");
-    if !is(version, "deprecated") {
+    if !is_true(version, "deprecated") {
         errors.push(FieldError::invalid(here(), warning, "can only be set for deprecated versions"));
         return;
     }
@@ -156,20 +156,20 @@ fn deprecation(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates `spec.names` or `status.acceptedNames`.
-pub fn names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_names(scope.value, scope.path, errors);
 }
 
 fn check_names(names: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for field in ["plural", "singular"] {
         let name = text(names, field);
-        if let Some(why) = label(name).filter(|_| !name.is_empty()) {
+        if let Some(why) = dns_label_error(name).filter(|_| !name.is_empty()) {
             errors.push(FieldError::invalid(path.child(field), name, why));
         }
     }
     for field in ["kind", "listKind"] {
         let name = text(names, field);
-        if let Some(why) = label(&name.to_lowercase()).filter(|_| !name.is_empty()) {
+        if let Some(why) = dns_label_error(&name.to_lowercase()).filter(|_| !name.is_empty()) {
             let detail = format!("may have mixed case, but should otherwise match: {why}");
             errors.push(FieldError::invalid(path.child(field), name, detail));
         }
@@ -180,14 +180,14 @@ fn check_names(names: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::invalid(path.child("listKind"), kind, "kind and listKind may not be the same"));
         }
         for (index, name) in list(names, field).iter().filter_map(Value::as_str).enumerate() {
-            if let Some(why) = label(name) {
+            if let Some(why) = dns_label_error(name) {
                 errors.push(FieldError::invalid(path.field(field).index(index).text(), name, why));
             }
         }
     }
 }
 
-pub fn unchanged(spec: &Value, old: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_immutable_fields(spec: &Value, old: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let before = old.get("spec").unwrap_or(NULL);
     let fixed: [&[&str]; 4] = [&["scope"], &["names", "kind"], &["group"], &["names", "plural"]];
     for field in fixed.into_iter().skip(if is_established(old) { 0 } else { 2 }) {
@@ -198,7 +198,7 @@ pub fn unchanged(spec: &Value, old: &Value, path: &Path<'_>, errors: &mut Vec<Fi
 }
 
 /// A path such as `.spec.replicas`.
-fn simple_path(given: &str, path: String, errors: &mut Vec<FieldError>) -> bool {
+fn validate_simple_path(given: &str, path: String, errors: &mut Vec<FieldError>) -> bool {
     if given.starts_with('.') {
         return true;
     }
@@ -212,13 +212,13 @@ fn check_subresources(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldEr
         let (given, here) = (text(scale, field), path.child(&format!("scale.{field}")));
         if given.is_empty() {
             errors.push(FieldError::required(here, ""));
-        } else if simple_path(given, here.clone(), errors) && !given.starts_with(&format!(".{below}.")) {
+        } else if validate_simple_path(given, here.clone(), errors) && !given.starts_with(&format!(".{below}.")) {
             errors.push(FieldError::invalid(here, given, format!("should be a json path under .{below}")));
         }
     }
     let (given, here) = (text(scale, "labelSelectorPath"), path.child("scale.labelSelectorPath"));
     let known = given.starts_with(".spec.") || given.starts_with(".status.");
-    if !given.is_empty() && simple_path(given, here.clone(), errors) && !known {
+    if !given.is_empty() && validate_simple_path(given, here.clone(), errors) && !known {
         errors.push(FieldError::invalid(here, given, "should be a json path under either .spec or .status"));
     }
 }
@@ -245,7 +245,7 @@ fn check_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
         if json_path.is_empty() {
             errors.push(FieldError::required(here.child("JSONPath"), ""));
         } else {
-            simple_path(json_path, here.child("JSONPath"), errors);
+            validate_simple_path(json_path, here.child("JSONPath"), errors);
         }
     }
 }

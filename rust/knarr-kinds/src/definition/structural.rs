@@ -8,7 +8,7 @@ use knarr_schema::path::Path;
 use knarr_schema::rules::is_unset;
 use knarr_value::{Value, pattern};
 
-use super::is;
+use super::is_true;
 use crate::{list, text};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,9 +21,9 @@ enum Level {
 /// The errors of a schema, sorted like those of Kubernetes.
 pub fn check(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
-    invariants(schema, Level::Root, path, &mut errors);
+    validate_invariants(schema, Level::Root, path, &mut errors);
     // Only the alternatives at the root are compared with the structure, as in Kubernetes.
-    complete(schema, schema, path, path, &mut errors);
+    validate_completeness(schema, schema, path, path, &mut errors);
     errors.sort_by_cached_key(ToString::to_string);
     errors
 }
@@ -34,19 +34,19 @@ pub fn properties(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
 }
 
 /// A part of a schema that is a schema itself, not a boolean or a list.
-pub fn part<'s>(schema: &'s Value, name: &str) -> Option<&'s Value> {
+pub fn subschema<'s>(schema: &'s Value, name: &str) -> Option<&'s Value> {
     schema.get(name).filter(|inner| inner.as_map().is_some())
 }
 
-fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let kind = text(schema, "type");
-    match part(schema, "items") {
-        Some(items) => invariants(items, Level::Item, &path.field("items"), errors),
+    match subschema(schema, "items") {
+        Some(items) => validate_invariants(items, Level::Item, &path.field("items"), errors),
         None if kind == "array" => errors.push(FieldError::required(path.child("items"), "must be specified")),
         None => {}
     }
     for (name, inner) in properties(schema) {
-        invariants(inner, Level::Field, &path.field("properties").key(name), errors);
+        validate_invariants(inner, Level::Field, &path.field("properties").key(name), errors);
     }
     let additional = schema.get("additionalProperties").filter(|inner| !inner.is_null());
     if let Some(additional) = additional {
@@ -54,12 +54,12 @@ fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<Fi
             errors.push(FieldError::forbidden(path.child("additionalProperties"), "must not be used at the root"));
         }
         if additional.as_map().is_some() {
-            invariants(additional, Level::Field, &path.field("additionalProperties"), errors);
+            validate_invariants(additional, Level::Field, &path.field("additionalProperties"), errors);
         }
     }
     let [preserve, embedded, int_or_string] =
         ["x-kubernetes-preserve-unknown-fields", "x-kubernetes-embedded-resource", "x-kubernetes-int-or-string"]
-            .map(|name| is(schema, name));
+            .map(|name| is_true(schema, name));
     for (name, given) in [("preserve-unknown-fields", preserve), ("embedded-resource", embedded)] {
         if int_or_string && given {
             let detail = "must be false if x-kubernetes-int-or-string is true";
@@ -68,7 +68,7 @@ fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<Fi
     }
     let first = list(schema, "allOf").first();
     let skip_nested = first.is_some_and(|one| is_int_or_string(list(one, "anyOf")));
-    restrictions(schema, is_int_or_string(list(schema, "anyOf")), skip_nested, path, errors);
+    validate_combinators(schema, is_int_or_string(list(schema, "anyOf")), skip_nested, path, errors);
     let typed = path.child("type");
     if embedded && kind != "object" {
         let detail = "must be object if x-kubernetes-embedded-resource is true";
@@ -92,7 +92,7 @@ fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<Fi
     if level == Level::Root && !kind.is_empty() && kind != "object" {
         errors.push(FieldError::invalid(typed, kind, "must be object at the root"));
     }
-    typical(schema, level, level == Level::Root || embedded, path, errors);
+    validate_resource_fields(schema, level, level == Level::Root || embedded, path, errors);
     if embedded && !preserve && properties(schema).next().is_none() {
         let detail =
             "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
@@ -101,7 +101,7 @@ fn invariants(schema: &Value, level: Level, path: &Path<'_>, errors: &mut Vec<Fi
 }
 
 /// Validates the schemas of apiVersion, kind and metadata.
-fn typical(schema: &Value, level: Level, object: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_resource_fields(schema: &Value, level: Level, object: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let at = path.field("properties");
     for name in ["kind", "apiVersion"] {
         let Some(inner) = schema.path(&["properties", name]).filter(|_| object) else { continue };
@@ -132,22 +132,27 @@ fn is_int_or_string(alternatives: &[Value]) -> bool {
 }
 
 /// `skip` exempts `anyOf` if it only expresses int-or-string. `skip_nested` does so within the first `allOf`.
-fn restrictions(schema: &Value, skip: bool, skip_nested: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_combinators(schema: &Value, skip: bool, skip_nested: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for name in ["anyOf", "allOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
             if name != "anyOf" || !skip {
-                nested(one, name == "allOf" && index == 0 && skip_nested, &path.field(name).index(index), errors);
+                validate_nested(
+                    one,
+                    name == "allOf" && index == 0 && skip_nested,
+                    &path.field(name).index(index),
+                    errors,
+                );
             }
         }
     }
-    if let Some(not) = part(schema, "not") {
-        nested(not, false, &path.field("not"), errors);
+    if let Some(not) = subschema(schema, "not") {
+        validate_nested(not, false, &path.field("not"), errors);
     }
     let given = text(schema, "pattern");
     let too_large = |given| pattern::compile(given, pattern::COMPILED_BYTES_MAX).err();
     if let Some(why) = Some(given)
         .filter(|given| !given.is_empty())
-        .and_then(|given| pattern::error(given).or_else(|| too_large(given)))
+        .and_then(|given| pattern::syntax_error(given).or_else(|| too_large(given)))
     {
         let detail = format!("must be a valid regular expression, but isn't: {why}");
         errors.push(FieldError::invalid(path.child("pattern"), given, detail));
@@ -155,16 +160,16 @@ fn restrictions(schema: &Value, skip: bool, skip_nested: bool, path: &Path<'_>, 
 }
 
 /// Validates a schema inside a combinator, which may only constrain values.
-fn nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const EMPTY: &str = "must be empty to be structural";
     const UNDEFINED: &str = "must be undefined to be structural";
     const FALSE: &str = "must be false to be structural";
-    restrictions(schema, skip, false, path, errors);
-    if let Some(items) = part(schema, "items") {
-        nested(items, false, &path.field("items"), errors);
+    validate_combinators(schema, skip, false, path, errors);
+    if let Some(items) = subschema(schema, "items") {
+        validate_nested(items, false, &path.field("items"), errors);
     }
     for (name, inner) in properties(schema) {
-        nested(inner, false, &path.field("properties").key(name), errors);
+        validate_nested(inner, false, &path.field("properties").key(name), errors);
     }
     let forbidden = [
         ("type", EMPTY),
@@ -195,28 +200,46 @@ fn nested(schema: &Value, skip: bool, path: &Path<'_>, errors: &mut Vec<FieldErr
 
 /// Checks that `structure` declares every field that combinators mention. `at` is the path in the structure, and `by`
 /// the path in the combinator.
-fn complete(schema: &Value, structure: &Value, at: &Path<'_>, by: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_completeness(
+    schema: &Value,
+    structure: &Value,
+    at: &Path<'_>,
+    by: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     for name in ["allOf", "anyOf", "oneOf"] {
         for (index, one) in list(schema, name).iter().enumerate() {
-            mentioned(one, Some(structure), at, &by.field(name).index(index), errors);
+            validate_mentioned_fields(one, Some(structure), at, &by.field(name).index(index), errors);
         }
     }
-    if let Some(not) = part(schema, "not") {
-        mentioned(not, Some(structure), at, &by.field("not"), errors);
+    if let Some(not) = subschema(schema, "not") {
+        validate_mentioned_fields(not, Some(structure), at, &by.field("not"), errors);
     }
 }
 
-fn mentioned(schema: &Value, structure: Option<&Value>, at: &Path<'_>, by: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_mentioned_fields(
+    schema: &Value,
+    structure: Option<&Value>,
+    at: &Path<'_>,
+    by: &Path<'_>,
+    errors: &mut Vec<FieldError>,
+) {
     let Some(structure) = structure else {
         errors.push(FieldError::required(at.text(), format!("because it is defined in {}", by.text())));
         return;
     };
-    complete(schema, structure, at, by, errors);
-    if let Some(items) = part(schema, "items") {
-        mentioned(items, part(structure, "items"), &at.field("items"), &by.field("items"), errors);
+    validate_completeness(schema, structure, at, by, errors);
+    if let Some(items) = subschema(schema, "items") {
+        validate_mentioned_fields(items, subschema(structure, "items"), &at.field("items"), &by.field("items"), errors);
     }
     for (name, inner) in properties(schema) {
         let below = structure.path(&["properties", name]);
-        mentioned(inner, below, &at.field("properties").key(name), &by.field("properties").key(name), errors);
+        validate_mentioned_fields(
+            inner,
+            below,
+            &at.field("properties").key(name),
+            &by.field("properties").key(name),
+            errors,
+        );
     }
 }

@@ -5,7 +5,7 @@ use knarr_value::{Value, time::Timestamp};
 use knarr_schema::table::cells::{self, list, number};
 use knarr_schema::table::{Row, human_duration, time_since};
 
-pub fn status(row: &Row<'_>) -> Value {
+pub fn status_cell(row: &Row<'_>) -> Value {
     let conditions = list(row.object, &["status", "conditions"]);
     let has = |name: &str| conditions.iter().any(|c| c.str_at(&["type"]) == name && c.str_at(&["status"]) == "True");
     let deleting = row.object.path(&["metadata", "deletionTimestamp"]).is_some_and(|at| !at.is_null());
@@ -16,7 +16,7 @@ pub fn status(row: &Row<'_>) -> Value {
     shown.unwrap_or("Running").into()
 }
 
-pub fn completions(row: &Row<'_>) -> Value {
+pub fn completions_cell(row: &Row<'_>) -> Value {
     let succeeded = number(row.object, &["status", "succeeded"]);
     let parallelism = number(row.object, &["spec", "parallelism"]);
     match row.object.path(&["spec", "completions"]).and_then(Value::as_i64) {
@@ -28,7 +28,7 @@ pub fn completions(row: &Row<'_>) -> Value {
 }
 
 /// The time from a Job's start to its completion, or until now.
-pub fn duration(row: &Row<'_>) -> Value {
+pub fn duration_cell(row: &Row<'_>) -> Value {
     let time = |field: &str| row.object.path(&["status", field]).filter(|at| !at.is_null());
     let seconds = |at: &Value| Timestamp::parse(at.as_str().unwrap_or("")).map(|at| at.seconds);
     match (time("startTime"), time("completionTime")) {
@@ -41,7 +41,7 @@ pub fn duration(row: &Row<'_>) -> Value {
     }
 }
 
-pub fn suspended(row: &Row<'_>) -> Value {
+pub fn suspended_cell(row: &Row<'_>) -> Value {
     match row.object.path(&["spec", "suspend"]).and_then(Value::as_bool) {
         Some(true) => "True",
         Some(false) => "False",
@@ -50,9 +50,9 @@ pub fn suspended(row: &Row<'_>) -> Value {
     .into()
 }
 
-pub fn last_schedule(row: &Row<'_>) -> Value {
+pub fn last_schedule_cell(row: &Row<'_>) -> Value {
     match row.object.path(&["status", "lastScheduleTime"]) {
         None | Some(Value::Null) => "<none>".into(),
-        Some(_) => cells::since(row),
+        Some(_) => cells::since_cell(row),
     }
 }

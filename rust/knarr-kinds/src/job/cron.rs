@@ -48,7 +48,7 @@ const MONTHS: Bounds = Bounds {
 const WEEKDAYS: Bounds = Bounds { min: 0, max: 6, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] };
 
 /// The expansions of shorthands such as `@hourly`.
-const SHORT: &[(&str, &str)] = &[
+const SHORTHANDS: &[(&str, &str)] = &[
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
     ("@monthly", "0 0 1 * *"),
@@ -77,7 +77,7 @@ impl Schedule {
             }
             text = rest.trim();
         }
-        if let Some((_, long)) = SHORT.iter().find(|(short, _)| *short == text) {
+        if let Some((_, long)) = SHORTHANDS.iter().find(|(short, _)| *short == text) {
             return Fields::parse(long).map(Schedule::At);
         }
         if let Some(period) = text.strip_prefix("@every ") {
@@ -112,7 +112,7 @@ impl Bounds {
     fn bits(&self, field: &str) -> Result<(u64, bool), String> {
         let (mut bits, mut star) = (0, false);
         for range in field.split(',').filter(|range| !range.is_empty()) {
-            let (some, any) = self.range(range)?;
+            let (some, any) = self.parse_range(range)?;
             bits |= some;
             star |= any;
         }
@@ -120,24 +120,24 @@ impl Bounds {
     }
 
     /// `*`, `5`, `1-5`, and with a step `*/2`, `1-9/2`, `5/15` (from 5 on).
-    fn range(&self, text: &str) -> Result<(u64, bool), String> {
+    fn parse_range(&self, text: &str) -> Result<(u64, bool), String> {
         let parts: Vec<&str> = text.split('/').collect();
         let limits: Vec<&str> = parts[0].split('-').collect();
         let star = matches!(limits[0], "*" | "?");
         let (start, mut end) = if star {
             (self.min, self.max)
         } else {
-            let start = self.value(limits[0])?;
+            let start = self.parse_value(limits[0])?;
             match limits[..] {
                 [_] => (start, start),
-                [_, end] => (start, self.value(end)?),
+                [_, end] => (start, self.parse_value(end)?),
                 _ => return Err(format!("too many hyphens: {text}")),
             }
         };
         let step = match parts[..] {
             [_] => 1,
             [_, step] => {
-                let step = number(step)?;
+                let step = parse_number(step)?;
                 if limits.len() == 1 {
                     end = self.max;
                 }
@@ -161,16 +161,16 @@ impl Bounds {
         Ok(((start..=end).step_by(step).fold(0, |bits, value| bits | 1 << value), star && step == 1))
     }
 
-    fn value(&self, text: &str) -> Result<u64, String> {
+    fn parse_value(&self, text: &str) -> Result<u64, String> {
         match self.names.iter().position(|name| name.eq_ignore_ascii_case(text)) {
             Some(place) => Ok(self.min + place as u64),
-            None => number(text),
+            None => parse_number(text),
         }
     }
 }
 
 /// A number as Go's `strconv.Atoi` reads it.
-fn number(text: &str) -> Result<u64, String> {
+fn parse_number(text: &str) -> Result<u64, String> {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     match text.parse::<i64>() {
         Ok(number) => u64::try_from(number).map_err(|_| format!("negative number ({number}) not allowed: {text}")),
@@ -189,29 +189,32 @@ fn number(text: &str) -> Result<u64, String> {
 mod tests {
     use super::*;
 
-    fn bits(values: impl IntoIterator<Item = u64>) -> u64 {
+    fn parse_field(values: impl IntoIterator<Item = u64>) -> u64 {
         values.into_iter().fold(0, |bits, value| bits | 1 << value)
     }
 
     #[test]
     fn schedules_name_their_times() {
         let all = Fields {
-            minutes: bits(0..60),
-            hours: bits(0..24),
-            days: bits(1..32),
-            months: bits(1..13),
-            weekdays: bits(0..7),
+            minutes: parse_field(0..60),
+            hours: parse_field(0..24),
+            days: parse_field(1..32),
+            months: parse_field(1..13),
+            weekdays: parse_field(0..7),
             both_days: true,
         };
         let cases = [
             ("* * * * *", all),
             ("* * ? * ?", all),
             ("0 3 * * *", Fields { minutes: 1, hours: 1 << 3, ..all }),
-            ("5/20,1 */6 * * *", Fields { minutes: bits([1, 5, 25, 45]), hours: bits([0, 6, 12, 18]), ..all }),
-            ("* * * JAN-mar/2 mon-Fri", Fields { months: bits([1, 3]), weekdays: bits(1..6), ..all }),
+            (
+                "5/20,1 */6 * * *",
+                Fields { minutes: parse_field([1, 5, 25, 45]), hours: parse_field([0, 6, 12, 18]), ..all },
+            ),
+            ("* * * JAN-mar/2 mon-Fri", Fields { months: parse_field([1, 3]), weekdays: parse_field(1..6), ..all }),
             ("* * 1 * 0", Fields { days: 1 << 1, weekdays: 1, both_days: false, ..all }),
             ("* * */1 * 0", Fields { weekdays: 1, ..all }),
-            ("* * */2 * 0", Fields { days: bits((1..32).step_by(2)), weekdays: 1, both_days: false, ..all }),
+            ("* * */2 * 0", Fields { days: parse_field((1..32).step_by(2)), weekdays: 1, both_days: false, ..all }),
             ("@hourly", Fields { minutes: 1, ..all }),
             ("@yearly", Fields { minutes: 1, hours: 1, days: 1 << 1, months: 1 << 1, ..all }),
             ("@weekly", Fields { minutes: 1, hours: 1, weekdays: 1, ..all }),

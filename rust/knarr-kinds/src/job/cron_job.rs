@@ -6,7 +6,7 @@ use knarr_schema::rules::Scope;
 use knarr_value::Value;
 
 /// Checks a schedule that is not empty.
-pub fn schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     if let Err(words) = Schedule::parse(text) {
         errors.push(FieldError::invalid(scope.path.text(), text, words));
@@ -18,7 +18,7 @@ pub fn schedule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a time zone that is set. Source: kubernetes `pkg/apis/batch/validation/validation.go`, validateTimeZone.
-pub fn time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     let mut refuse = |detail: String| errors.push(FieldError::invalid(scope.path.text(), name, detail));
     if name.is_empty() {
@@ -43,7 +43,7 @@ pub fn time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks `manualSelector` of the template: the Jobs of a CronJob always get their selector from the server.
-pub fn no_manual_selector(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_no_manual_selector(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.value.as_bool() == Some(true) {
         errors.push(FieldError::not_supported(scope.path.text(), Value::Bool(true), &["nil", "false"]));
     }

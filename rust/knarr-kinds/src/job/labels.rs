@@ -1,7 +1,7 @@
 //! Job: the generated selector, which matches exactly its own pods by its uid, and the labels for it. Source:
 //! kubernetes `pkg/registry/batch/job/strategy.go`.
 
-use knarr_schema::prepare::put;
+use knarr_schema::prepare::set_or_remove;
 use knarr_schema::rules::{NULL, is_unset};
 use knarr_value::Value;
 
@@ -13,17 +13,17 @@ pub const OLD_NAME_LABEL: &str = "job-name";
 
 /// Sets selector and labels of a new Job, unless it has its own selector (`manualSelector`). Values from the user are
 /// kept; if they do not fit, the rules refuse them.
-pub fn selector(job: &mut Value, _: Option<&Value>) {
+pub fn generate_selector(job: &mut Value, _: Option<&Value>) {
     if job.path(&["spec", "manualSelector"]).and_then(Value::as_bool) == Some(true) {
         return;
     }
     let (uid, name) = (job.str_at(&["metadata", "uid"]).to_owned(), job.str_at(&["metadata", "name"]).to_owned());
     let labels = [(OLD_NAME_LABEL, &name), (NAME_LABEL, &name), (OLD_UID_LABEL, &uid), (UID_LABEL, &uid)];
-    add(job, &["spec", "template", "metadata", "labels"], &labels);
-    add(job, &["spec", "selector", "matchLabels"], &[(UID_LABEL, &uid)]);
+    add_labels(job, &["spec", "template", "metadata", "labels"], &labels);
+    add_labels(job, &["spec", "selector", "matchLabels"], &[(UID_LABEL, &uid)]);
 }
 
-fn add(job: &mut Value, path: &[&str], labels: &[(&str, &String)]) {
+fn add_labels(job: &mut Value, path: &[&str], labels: &[(&str, &String)]) {
     let mut map = job.path(path).and_then(Value::as_map).cloned().unwrap_or_default();
     for (key, value) in labels {
         if !map.contains_key(key) {
@@ -32,15 +32,15 @@ fn add(job: &mut Value, path: &[&str], labels: &[(&str, &String)]) {
     }
     map.sort_keys();
     let path: Vec<_> = path.iter().map(|step| (*step).into()).collect();
-    put(job, &path, Value::Map(map));
+    set_or_remove(job, &path, Value::Map(map));
 }
 
 /// A Job without labels gets those of its pods.
-pub fn labels(job: &mut Value, _: Option<&Value>) {
+pub fn default_labels(job: &mut Value, _: Option<&Value>) {
     if is_unset(job.path(&["metadata", "labels"]).unwrap_or(&NULL)) {
         let labels = job.path(&["spec", "template", "metadata", "labels"]).unwrap_or(&NULL).clone();
         if !is_unset(&labels) {
-            put(job, &["metadata".into(), "labels".into()], labels);
+            set_or_remove(job, &["metadata".into(), "labels".into()], labels);
         }
     }
 }

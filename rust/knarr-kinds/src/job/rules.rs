@@ -7,7 +7,7 @@ use super::labels::{NAME_LABEL, OLD_NAME_LABEL, OLD_UID_LABEL, UID_LABEL};
 use crate::{list, text};
 use knarr_schema::error::quote;
 use knarr_schema::path::Path;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_schema::{FieldError, formats};
 use knarr_value::{LabelSelector, Map, Value};
@@ -25,26 +25,26 @@ const STATUSES: [&str; 3] = ["False", "True", "Unknown"];
 type Errors = Vec<FieldError>;
 
 /// The error text for a missing value of an enumeration, with a list in Go's format.
-fn valid(values: &[&str]) -> String {
+fn valid_values_message(values: &[&str]) -> String {
     let quoted: Vec<_> = values.iter().map(|value| quote(value)).collect();
     format!("valid values: [{}]", quoted.join(" "))
 }
 
 /// Checks that the value is one of `values`.
-fn choice(value: &str, values: &[&str], path: String, errors: &mut Errors) {
+fn validate_enum(value: &str, values: &[&str], path: String, errors: &mut Errors) {
     if value.is_empty() {
-        errors.push(FieldError::required(path, valid(values)));
+        errors.push(FieldError::required(path, valid_values_message(values)));
     } else if !values.contains(&value) {
         errors.push(FieldError::not_supported(path, value, values));
     }
 }
 
-pub(super) fn bare(path: String, detail: &str) -> FieldError {
+pub(super) fn error_without_value(path: String, detail: &str) -> FieldError {
     FieldError { value: None, ..FieldError::invalid(path, Value::Null, detail) }
 }
 
 /// The fields of Go's internal structs, by the field that contains them.
-const INTERNAL: &[(&str, &[&str])] = &[
+const GO_STRUCT_FIELDS: &[(&str, &[&str])] = &[
     ("policy", &["rules"]),
     ("onExitCodes", &["containerName", "operator", "values"]),
     ("onPodConditions", &["type", "status"]),
@@ -54,11 +54,11 @@ const FAILURE_RULE: &[&str] = &["action", "onExitCodes", "onPodConditions"];
 const SUCCESS_RULE: &[&str] = &["succeededIndexes", "succeededCount"];
 
 /// Formats a value for errors like Go's internal struct, with Go's names and every field.
-pub(super) fn internal(value: &Value, holder: &str) -> Value {
+pub(super) fn to_go_struct(value: &Value, holder: &str) -> Value {
     match value {
-        Value::List(items) => items.iter().map(|item| internal(item, holder)).collect(),
+        Value::List(items) => items.iter().map(|item| to_go_struct(item, holder)).collect(),
         Value::Map(map) => {
-            let fields = match INTERNAL.iter().find(|(name, _)| *name == holder) {
+            let fields = match GO_STRUCT_FIELDS.iter().find(|(name, _)| *name == holder) {
                 Some((_, fields)) => *fields,
                 None if map.contains_key("action") => FAILURE_RULE,
                 None => SUCCESS_RULE,
@@ -68,7 +68,7 @@ pub(super) fn internal(value: &Value, holder: &str) -> Value {
                 let (first, rest) = field.split_at(1);
                 out.insert(
                     format!("{}{rest}", first.to_ascii_uppercase()),
-                    internal(map.get(field).unwrap_or(&NULL), field),
+                    to_go_struct(map.get(field).unwrap_or(&NULL), field),
                 );
             }
             Value::Map(out)
@@ -78,15 +78,15 @@ pub(super) fn internal(value: &Value, holder: &str) -> Value {
 }
 
 /// Checks that an update does not change a policy.
-pub fn policy_fixed(scope: &Scope<'_>, errors: &mut Errors) {
-    if !same(scope.value, scope.old.unwrap_or(&NULL)) {
-        errors.push(FieldError::invalid(scope.path.text(), internal(scope.value, "policy"), "field is immutable"));
+pub fn validate_policy_unchanged(scope: &Scope<'_>, errors: &mut Errors) {
+    if !semantic_eq(scope.value, scope.old.unwrap_or(&NULL)) {
+        errors.push(FieldError::invalid(scope.path.text(), to_go_struct(scope.value, "policy"), "field is immutable"));
     }
 }
 
 /// Checks the template of a Job that has never run, on update: only fields that affect scheduling, labels and
 /// annotations may change.
-pub fn scheduling(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_scheduling(scope: &Scope<'_>, errors: &mut Errors) {
     let rest = |template: &Value| {
         let mut rest = template.clone();
         for path in [
@@ -106,13 +106,13 @@ pub fn scheduling(scope: &Scope<'_>, errors: &mut Errors) {
         }
         rest
     };
-    if !same(&rest(scope.value), &rest(scope.old.unwrap_or(&NULL))) {
+    if !semantic_eq(&rest(scope.value), &rest(scope.old.unwrap_or(&NULL))) {
         errors.push(FieldError::invalid(scope.path.text(), scope.value.clone(), "field is immutable"));
     }
 }
 
 /// Checks a Job: a generated selector and its labels must match this Job and no other.
-pub fn generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     let (metadata, spec) = (scope.get("metadata"), scope.get("spec"));
     let selector = spec.get("selector").unwrap_or(&NULL);
     if spec.get("manualSelector").and_then(Value::as_bool) == Some(true) || selector.is_null() {
@@ -147,7 +147,7 @@ pub fn generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
 }
 
 /// Checks a Job: the index is appended to the host names of an indexed Job's pods, so they must be short enough.
-pub fn host_names(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_host_names(scope: &Scope<'_>, errors: &mut Errors) {
     let (name, spec) = (text(scope.get("metadata"), "name"), scope.get("spec"));
     let completions = spec.get("completions").and_then(Value::as_i64).unwrap_or(0);
     if text(spec, "completionMode") == "Indexed" && completions > 0 {
@@ -160,7 +160,7 @@ pub fn host_names(scope: &Scope<'_>, errors: &mut Errors) {
 }
 
 /// Checks `managedBy` if it is set: `domain/path`.
-pub fn managed_by(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_managed_by(scope: &Scope<'_>, errors: &mut Errors) {
     let (given, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     match given.split_once('/') {
         _ if given.is_empty() => errors.push(FieldError::required(path.clone(), "")),
@@ -184,7 +184,7 @@ pub fn managed_by(scope: &Scope<'_>, errors: &mut Errors) {
 }
 
 /// Checks a JobSpec with a `podFailurePolicy`.
-pub fn failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
     let policy = scope.path.field("podFailurePolicy");
     let rules_path = policy.field("rules");
     let rules = list(scope.get("podFailurePolicy"), "rules");
@@ -203,27 +203,33 @@ pub fn failure_policy(scope: &Scope<'_>, errors: &mut Errors) {
                 errors.push(FieldError::invalid(path.child("action"), action, detail));
             }
         } else {
-            choice(action, &ACTIONS, path.child("action"), errors);
+            validate_enum(action, &ACTIONS, path.child("action"), errors);
         }
         let codes = rule.get("onExitCodes").filter(|codes| !codes.is_null());
         if let Some(codes) = codes {
-            exit_codes(codes, &path.field("onExitCodes"), &containers, errors);
+            validate_exit_codes(codes, &path.field("onExitCodes"), &containers, errors);
         }
         let patterns = list(rule, "onPodConditions");
-        condition_patterns(patterns, &path.field("onPodConditions"), errors);
+        validate_condition_patterns(patterns, &path.field("onPodConditions"), errors);
         match (codes.is_some(), !patterns.is_empty()) {
             (true, true) => {
-                errors.push(bare(path.text(), "specifying both OnExitCodes and OnPodConditions is not supported"));
+                errors.push(error_without_value(
+                    path.text(),
+                    "specifying both OnExitCodes and OnPodConditions is not supported",
+                ));
             }
             (false, false) => {
-                errors.push(bare(path.text(), "specifying one of OnExitCodes and OnPodConditions is required"));
+                errors.push(error_without_value(
+                    path.text(),
+                    "specifying one of OnExitCodes and OnPodConditions is required",
+                ));
             }
             _ => {}
         }
     }
 }
 
-fn condition_patterns(patterns: &[Value], path: &Path<'_>, errors: &mut Errors) {
+fn validate_condition_patterns(patterns: &[Value], path: &Path<'_>, errors: &mut Errors) {
     if patterns.len() > CONDITION_PATTERNS_MAX {
         errors.push(FieldError::too_many(path.text(), patterns.len(), CONDITION_PATTERNS_MAX));
     }
@@ -233,13 +239,13 @@ fn condition_patterns(patterns: &[Value], path: &Path<'_>, errors: &mut Errors) 
         for message in formats::qualified_name(kind) {
             errors.push(FieldError::invalid(path.child("type"), kind, message));
         }
-        choice(text(pattern, "status"), &STATUSES, path.child("status"), errors);
+        validate_enum(text(pattern, "status"), &STATUSES, path.child("status"), errors);
     }
 }
 
-fn exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&str>, errors: &mut Errors) {
+fn validate_exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&str>, errors: &mut Errors) {
     let operator = text(codes, "operator");
-    choice(operator, &OPERATORS, path.child("operator"), errors);
+    validate_enum(operator, &OPERATORS, path.child("operator"), errors);
     if let Some(name) = codes.get("containerName").and_then(Value::as_str).filter(|name| !containers.contains(name)) {
         let detail = "must be one of the container or initContainer names in the pod template";
         errors.push(FieldError::invalid(path.child("containerName"), name, detail));
@@ -267,10 +273,10 @@ fn exit_codes(codes: &Value, path: &Path<'_>, containers: &BTreeSet<&str>, error
 }
 
 /// Checks a JobSpec with a `successPolicy`.
-pub fn success_policy(scope: &Scope<'_>, errors: &mut Errors) {
+pub fn validate_success_policy(scope: &Scope<'_>, errors: &mut Errors) {
     let policy = scope.path.field("successPolicy");
     if scope.text("completionMode") != "Indexed" {
-        let shown = internal(scope.get("successPolicy"), "policy");
+        let shown = to_go_struct(scope.get("successPolicy"), "policy");
         return errors.push(FieldError::invalid(policy.text(), shown, "requires indexed completion mode"));
     }
     let rules_path = policy.field("rules");
@@ -327,7 +333,7 @@ pub(super) fn count_indexes(indexes: &str, completions: i64) -> Result<i64, Stri
         return Ok(0);
     }
     for interval in indexes.split(',') {
-        let (from, to) = interval_of(interval, completions)?;
+        let (from, to) = parse_interval(interval, completions)?;
         if let Some(last) = last.filter(|last| *last >= from) {
             return Err(format!("non-increasing order, previous: {last}, current: {from}"));
         }
@@ -338,7 +344,7 @@ pub(super) fn count_indexes(indexes: &str, completions: i64) -> Result<i64, Stri
 }
 
 /// The first and last number of `3-5` or `7`.
-pub(super) fn interval_of(interval: &str, completions: i64) -> Result<(i64, i64), String> {
+pub(super) fn parse_interval(interval: &str, completions: i64) -> Result<(i64, i64), String> {
     let limits: Vec<&str> = interval.split('-').collect();
     let number = |text: &str| -> Result<i64, String> {
         let shown = quote(text);

@@ -3,15 +3,15 @@
 //! be corrected. Source: kubernetes `pkg/registry/batch/job/strategy.go`, getStatusValidationOptions, and
 //! `pkg/apis/batch/validation/validation.go`.
 
-use super::rules::{bare, count_indexes, internal, interval_of, is_true};
+use super::rules::{count_indexes, error_without_value, is_true, parse_interval, to_go_struct};
 use crate::{list, text};
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope, is_unset};
 use knarr_value::Value;
 
-const FINAL: [&str; 2] = ["Complete", "Failed"];
+const TERMINAL_CONDITIONS: [&str; 2] = ["Complete", "Failed"];
 
 struct Update<'a> {
     spec: &'a Value,
@@ -25,20 +25,20 @@ impl Update<'_> {
         self.new.get(field).and_then(Value::as_i64).unwrap_or(0)
     }
 
-    fn is(&self, condition: &str) -> bool {
+    fn has_condition(&self, condition: &str) -> bool {
         is_true(self.new, condition)
     }
 
-    fn was(&self, condition: &str) -> bool {
+    fn had_condition(&self, condition: &str) -> bool {
         is_true(self.old, condition)
     }
 
-    fn turned(&self, condition: &str) -> bool {
-        self.is(condition) != self.was(condition)
+    fn condition_changed(&self, condition: &str) -> bool {
+        self.has_condition(condition) != self.had_condition(condition)
     }
 
     fn changed(&self, field: &str) -> bool {
-        !same(self.new.get(field).unwrap_or(&NULL), self.old.get(field).unwrap_or(&NULL))
+        !semantic_eq(self.new.get(field).unwrap_or(&NULL), self.old.get(field).unwrap_or(&NULL))
     }
 
     fn has(&self, field: &str) -> bool {
@@ -47,11 +47,11 @@ impl Update<'_> {
 
     fn invalid(&self, field: &str, detail: impl Into<String>) -> FieldError {
         let value = self.new.get(field).cloned().unwrap_or_default();
-        FieldError::invalid(self.path.child(field), internal(&value, field), detail)
+        FieldError::invalid(self.path.child(field), to_go_struct(&value, field), detail)
     }
 
     /// An error that shows the field's number, or 0 if it is missing.
-    fn counter(&self, field: &str, detail: &str) -> FieldError {
+    fn invalid_counter(&self, field: &str, detail: &str) -> FieldError {
         FieldError::invalid(self.path.child(field), Value::Int(self.number(field)), detail)
     }
 
@@ -59,13 +59,13 @@ impl Update<'_> {
         FieldError::required(self.path.child(field), detail)
     }
 
-    fn conditions(&self, detail: &str) -> FieldError {
-        bare(self.path.child("conditions"), detail)
+    fn invalid_conditions(&self, detail: &str) -> FieldError {
+        error_without_value(self.path.child("conditions"), detail)
     }
 }
 
 /// Checks a Job on an update of `status`.
-pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let update = Update {
         spec: scope.get("spec"),
         old: scope.old.and_then(|old| old.get("status")).unwrap_or(&NULL),
@@ -77,15 +77,15 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(update.invalid(field, "must be greater than or equal to 0"));
         }
     }
-    uncounted(&update, errors);
-    endings(&update, errors);
-    finished(&update, errors);
-    indexes(&update, errors);
-    criteria(&update, errors);
-    backwards(&update, errors);
+    validate_uncounted(&update, errors);
+    validate_terminal_conditions(&update, errors);
+    validate_finished(&update, errors);
+    validate_indexes(&update, errors);
+    validate_success_criteria(&update, errors);
+    validate_monotonic(&update, errors);
 }
 
-fn uncounted(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_uncounted(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     let (pods, path) = (update.new.get("uncountedTerminatedPods").unwrap_or(&NULL), &update.path);
     let path = path.field("uncountedTerminatedPods");
     let mut seen = std::collections::BTreeSet::new();
@@ -103,14 +103,14 @@ fn uncounted(update: &Update<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The conditions Complete and Failed, and the related times.
-fn endings(update: &Update<'_>, errors: &mut Vec<FieldError>) {
-    let complete = update.is("Complete");
-    let turned = update.turned("Complete");
-    if (turned || update.turned("Failed")) && complete && update.is("Failed") {
-        errors.push(update.conditions("cannot set Complete=True and Failed=true conditions"));
+fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+    let complete = update.has_condition("Complete");
+    let turned = update.condition_changed("Complete");
+    if (turned || update.condition_changed("Failed")) && complete && update.has_condition("Failed") {
+        errors.push(update.invalid_conditions("cannot set Complete=True and Failed=true conditions"));
     }
-    if (turned || update.turned("FailureTarget")) && complete && update.is("FailureTarget") {
-        errors.push(update.conditions("cannot set Complete=True and FailureTarget=true conditions"));
+    if (turned || update.condition_changed("FailureTarget")) && complete && update.has_condition("FailureTarget") {
+        errors.push(update.invalid_conditions("cannot set Complete=True and FailureTarget=true conditions"));
     }
     let timed = update.has("completionTime");
     if turned || update.changed("completionTime") {
@@ -127,24 +127,29 @@ fn endings(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     if (update.changed("startTime") || update.changed("completionTime")) && timed && reversed {
         errors.push(update.invalid("completionTime", "must be equal to or after `startTime`"));
     }
-    if (update.turned("Failed") || update.changed("failedIndexes"))
-        && update.is("Failed")
-        && !update.is("FailureTarget")
+    if (update.condition_changed("Failed") || update.changed("failedIndexes"))
+        && update.has_condition("Failed")
+        && !update.has_condition("FailureTarget")
     {
-        errors.push(update.conditions("cannot set Failed=True condition without the FailureTarget=true condition"));
+        errors.push(
+            update.invalid_conditions("cannot set Failed=True condition without the FailureTarget=true condition"),
+        );
     }
-    if (turned || update.turned("SuccessCriteriaMet")) && complete && !update.is("SuccessCriteriaMet") {
+    if (turned || update.condition_changed("SuccessCriteriaMet"))
+        && complete
+        && !update.has_condition("SuccessCriteriaMet")
+    {
         let detail = "cannot set Complete=True condition without the SuccessCriteriaMet=true condition";
-        errors.push(update.conditions(detail));
+        errors.push(update.invalid_conditions(detail));
     }
 }
 
 /// A finished Job must have no uncounted pods.
-fn finished(update: &Update<'_>, errors: &mut Vec<FieldError>) {
-    if !FINAL.iter().any(|condition| update.is(condition)) {
+fn validate_finished(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+    if !TERMINAL_CONDITIONS.iter().any(|condition| update.has_condition(condition)) {
         return;
     }
-    let ended = !FINAL.iter().any(|condition| update.was(condition));
+    let ended = !TERMINAL_CONDITIONS.iter().any(|condition| update.had_condition(condition));
     if (ended || update.changed("active")) && update.number("active") > 0 {
         errors.push(update.invalid("active", "active>0 is invalid for finished job"));
     }
@@ -163,7 +168,7 @@ fn finished(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn indexes(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_indexes(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     let completions = update.spec.get("completions").and_then(Value::as_i64);
     let indexed = text(update.spec, "completionMode") == "Indexed";
     let limited = update.spec.get("backoffLimitPerIndex").is_some_and(|limit| !limit.is_null());
@@ -198,7 +203,7 @@ fn indexes(update: &Update<'_>, errors: &mut Vec<FieldError>) {
 /// The first index that is in both lists; invalid intervals are ignored.
 fn common_index(completed: &str, failed: &str, completions: i64) -> Option<i64> {
     let read = |indexes: &str| -> Vec<(i64, i64)> {
-        indexes.split(',').filter_map(|interval| interval_of(interval, completions).ok()).collect()
+        indexes.split(',').filter_map(|interval| parse_interval(interval, completions).ok()).collect()
     };
     let (completed, failed) = (read(completed), read(failed));
     let (mut completed, mut failed) = (completed.iter().peekable(), failed.iter().peekable());
@@ -215,46 +220,46 @@ fn common_index(completed: &str, failed: &str, completions: i64) -> Option<i64> 
     None
 }
 
-fn criteria(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_success_criteria(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     if (update.changed("ready") || update.changed("active")) && update.number("ready") > update.number("active") {
         errors.push(update.invalid("ready", "cannot set more ready pods than active"));
     }
-    let met = update.is("SuccessCriteriaMet");
-    if met && update.is("Failed") {
-        errors.push(update.conditions("cannot set SuccessCriteriaMet=True and Failed=true conditions"));
+    let met = update.has_condition("SuccessCriteriaMet");
+    if met && update.has_condition("Failed") {
+        errors.push(update.invalid_conditions("cannot set SuccessCriteriaMet=True and Failed=true conditions"));
     }
-    if met && update.is("FailureTarget") {
-        errors.push(update.conditions("cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"));
+    if met && update.has_condition("FailureTarget") {
+        errors.push(update.invalid_conditions("cannot set SuccessCriteriaMet=True and FailureTarget=true conditions"));
     }
     let policy = update.spec.get("successPolicy").is_some_and(|policy| !policy.is_null());
-    if policy && !met && update.is("Complete") {
+    if policy && !met && update.has_condition("Complete") {
         let detail = "cannot set Complete=True for Job with SuccessPolicy unless SuccessCriteriaMet=True";
-        errors.push(update.conditions(detail));
+        errors.push(update.invalid_conditions(detail));
     }
 }
 
 /// Terminal conditions and counts must not be reverted.
-fn backwards(update: &Update<'_>, errors: &mut Vec<FieldError>) {
+fn validate_monotonic(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     for condition in ["Failed", "Complete", "FailureTarget"] {
-        if update.was(condition) && !update.is(condition) {
-            errors.push(update.conditions(&format!("cannot disable the terminal {condition}=True condition")));
+        if update.had_condition(condition) && !update.has_condition(condition) {
+            errors.push(update.invalid_conditions(&format!("cannot disable the terminal {condition}=True condition")));
         }
     }
     let before = |field: &str| update.old.get(field).and_then(Value::as_i64).unwrap_or(0);
     if update.number("failed") < before("failed") {
-        errors.push(update.counter("failed", "cannot decrease the failed counter"));
+        errors.push(update.invalid_counter("failed", "cannot decrease the failed counter"));
     }
     // An indexed Job whose parallelism equals its completions can be scaled down.
     let elastic = text(update.spec, "completionMode") == "Indexed"
         && update.spec.get("completions").unwrap_or(&NULL) == update.spec.get("parallelism").unwrap_or(&NULL);
     if !elastic && update.number("succeeded") < before("succeeded") {
-        errors.push(update.counter("succeeded", "cannot decrease the succeeded counter"));
+        errors.push(update.invalid_counter("succeeded", "cannot decrease the succeeded counter"));
     }
     let old = |field: &str| !is_unset(update.old.get(field).unwrap_or(&NULL));
     if update.has("completionTime") && old("completionTime") && update.changed("completionTime") {
         errors.push(update.invalid("completionTime", "field is immutable"));
     }
-    let resumed = update.was("Suspended")
+    let resumed = update.had_condition("Suspended")
         && list(update.new, "conditions")
             .iter()
             .any(|c| text(c, "type") == "Suspended" && text(c, "status") == "False");
@@ -262,11 +267,14 @@ fn backwards(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     if update.changed("startTime") && old("startTime") && !resumed && !suspended {
         errors.push(update.required("startTime", "startTime cannot be removed for unsuspended job"));
     }
-    if update.was("SuccessCriteriaMet") && !update.is("SuccessCriteriaMet") {
-        errors.push(update.conditions("cannot disable the SuccessCriteriaMet=True condition"));
+    if update.had_condition("SuccessCriteriaMet") && !update.has_condition("SuccessCriteriaMet") {
+        errors.push(update.invalid_conditions("cannot disable the SuccessCriteriaMet=True condition"));
     }
-    if update.was("Complete") && !update.was("SuccessCriteriaMet") && update.is("SuccessCriteriaMet") {
+    if update.had_condition("Complete")
+        && !update.had_condition("SuccessCriteriaMet")
+        && update.has_condition("SuccessCriteriaMet")
+    {
         let detail = "cannot set SuccessCriteriaMet=True for Job already has Complete=true conditions";
-        errors.push(update.conditions(detail));
+        errors.push(update.invalid_conditions(detail));
     }
 }

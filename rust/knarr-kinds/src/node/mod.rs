@@ -13,32 +13,32 @@ use knarr_schema::table::cells::{list, none_if_empty, text_or};
 use knarr_schema::{FieldError, Natives, formats};
 use knarr_value::Value;
 
-use crate::{behavior, plugin, text};
+use crate::{build_behavior, build_plugin, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("resourceAmounts", Rule::Plain(crate::pod::amounts)),
-        ("nodeTaints", Rule::Plain(taints)),
-        ("nodeRanges", Rule::Plain(ranges::one_per_family)),
+        ("resourceAmounts", Rule::Plain(crate::pod::validate_amounts)),
+        ("nodeTaints", Rule::Plain(validate_taints)),
+        ("nodeRanges", Rule::Plain(ranges::validate_one_per_family)),
     ],
     steps: &[("nodeRanges", ranges::align_fields)],
     cells: &[
-        ("node.status", node_status),
-        ("node.roles", node_roles),
-        ("node.internalIP", |row| node_address(row, "InternalIP")),
-        ("node.externalIP", |row| node_address(row, "ExternalIP")),
+        ("node.status", node_status_cell),
+        ("node.roles", node_roles_cell),
+        ("node.internalIP", |row| node_address_cell(row, "InternalIP")),
+        ("node.externalIP", |row| node_address_cell(row, "ExternalIP")),
         ("node.containerRuntime", |row| text_or(row, &["status", "nodeInfo", "containerRuntimeVersion"], "<unknown>")),
     ],
     plugins: &[
-        ("NodeRestriction", plugin::<restriction::NodeRestriction>),
-        ("TaintNodesByCondition", plugin::<taint::TaintNodesByCondition>),
+        ("NodeRestriction", build_plugin::<restriction::NodeRestriction>),
+        ("TaintNodesByCondition", build_plugin::<taint::TaintNodesByCondition>),
     ],
-    behaviors: &[("node", behavior::<ranges::Nodes>)],
+    behaviors: &[("node", build_behavior::<ranges::PodCidrAllocator>)],
     ..Natives::NONE
 };
 
 /// Checks a Node: its taints, which Kubernetes' errors place below `metadata`.
-fn taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let list = metadata.field("taints");
     let taints = scope.value.path(&["spec", "taints"]).and_then(Value::as_list).unwrap_or(&[]);
@@ -72,7 +72,7 @@ fn taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn node_status(row: &Row<'_>) -> Value {
+fn node_status_cell(row: &Row<'_>) -> Value {
     // If there are several conditions of a type, the last one counts.
     let ready = list(row.object, &["status", "conditions"]).iter().rev().find(|c| c.str_at(&["type"]) == "Ready");
     let mut status = match ready.map(|c| c.str_at(&["status"])) {
@@ -87,7 +87,7 @@ fn node_status(row: &Row<'_>) -> Value {
     status.into()
 }
 
-fn node_roles(row: &Row<'_>) -> Value {
+fn node_roles_cell(row: &Row<'_>) -> Value {
     let labels = row.object.path(&["metadata", "labels"]).and_then(Value::as_map);
     let mut roles: Vec<&str> = labels
         .into_iter()
@@ -104,7 +104,7 @@ fn node_roles(row: &Row<'_>) -> Value {
     none_if_empty(roles.join(","))
 }
 
-fn node_address(row: &Row<'_>, kind: &str) -> Value {
+fn node_address_cell(row: &Row<'_>, kind: &str) -> Value {
     let found = list(row.object, &["status", "addresses"]).iter().find(|a| a.str_at(&["type"]) == kind);
     found.map_or("<none>", |a| a.str_at(&["address"])).into()
 }

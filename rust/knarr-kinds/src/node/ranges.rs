@@ -26,17 +26,17 @@ use serde::Deserialize;
 use crate::network::Network;
 
 const PREFIX: &str = "podcidrs/";
-const ADDED: &str = "knarr.dev/pod-ranges";
+const ADDED_RANGES_ANNOTATION: &str = "knarr.dev/pod-ranges";
 /// The runtime of a hollow node (in `status.nodeInfo.containerRuntimeVersion`).
-const HOLLOW: &str = "hollow://";
+const HOLLOW_RUNTIME: &str = "hollow://";
 /// The number of remembered offers, far more than the Nodes that a master creates at once.
-const OFFERS: usize = 4096;
+const OFFERS_MAX: usize = 4096;
 const RANDOM_TRIES: usize = 32;
 
 /// Assigns ranges of pod addresses.
 #[derive(Deserialize)]
 #[serde(try_from = "Settings")]
-pub struct Nodes {
+pub struct PodCidrAllocator {
     ranges: Option<(Cidr, u8)>,
     /// The index of the range to try next.
     turn: AtomicU64,
@@ -52,7 +52,7 @@ struct Settings {
     pod_ranges: Option<(Network, u8)>,
 }
 
-impl TryFrom<Settings> for Nodes {
+impl TryFrom<Settings> for PodCidrAllocator {
     type Error = String;
 
     fn try_from(settings: Settings) -> Result<Self, String> {
@@ -62,7 +62,7 @@ impl TryFrom<Settings> for Nodes {
             }
             Ok((Cidr::new(cluster.address, cluster.prefix), node_prefix))
         });
-        let offered = (0..OFFERS).map(|_| AtomicU64::new(0)).collect();
+        let offered = (0..OFFERS_MAX).map(|_| AtomicU64::new(0)).collect();
         Ok(Self { ranges: ranges.transpose()?, turn: AtomicU64::new(0), offered })
     }
 }
@@ -76,7 +76,7 @@ struct Cidr {
 
 impl Cidr {
     fn new(address: Ipv4Addr, prefix: u8) -> Self {
-        Self { first: u32::from(address) & !(Self::span(prefix) - 1) as u32, prefix }
+        Self { first: u32::from(address) & !(Self::address_count(prefix) - 1) as u32, prefix }
     }
 
     fn parse(text: &str) -> Option<Self> {
@@ -85,13 +85,13 @@ impl Cidr {
         Some(Self::new(address.parse().ok()?, prefix))
     }
 
-    fn span(prefix: u8) -> u64 {
+    fn address_count(prefix: u8) -> u64 {
         1 << (32 - u32::from(prefix.min(32)))
     }
 
     /// The first address after it.
     fn end(self) -> u64 {
-        u64::from(self.first) + Self::span(self.prefix)
+        u64::from(self.first) + Self::address_count(self.prefix)
     }
 
     fn overlaps(self, other: Self) -> bool {
@@ -109,7 +109,7 @@ impl Cidr {
         (0..=self.prefix).rev().any(is_held) || {
             let octets = address.octets().into_iter().take(usize::from(self.prefix.min(24) / 8));
             let start: String = octets.map(|octet| format!("{octet}.")).collect();
-            let near = cluster.held(&format!("{PREFIX}{start}"));
+            let near = cluster.reserved_keys(&format!("{PREFIX}{start}"));
             near.iter().filter_map(|rest| Self::parse(&format!("{start}{rest}"))).any(|other| other.overlaps(self))
         }
     }
@@ -122,7 +122,7 @@ impl fmt::Display for Cidr {
 }
 
 /// The ranges in a Node's spec.
-fn named(node: &Value) -> Vec<&str> {
+fn pod_cidrs(node: &Value) -> Vec<&str> {
     let listed = node.path(&["spec", "podCIDRs"]).and_then(Value::as_list).unwrap_or(&[]);
     let listed: Vec<&str> = listed.iter().filter_map(Value::as_str).filter(|text| !text.is_empty()).collect();
     match node.str_at(&["spec", "podCIDR"]) {
@@ -148,7 +148,7 @@ pub fn align_fields(node: &mut Value, old: Option<&Value>) {
 }
 
 /// Checks that new or changed `podCIDRs` have one range per IP family, so that no node can reserve all ranges.
-pub fn one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ranges = scope.value.as_list().unwrap_or_default();
     let sixes = ranges.iter().filter_map(Value::as_str).filter(|range| range.contains(':')).count();
     if scope.old != Some(scope.value) && (sixes > 1 || ranges.len() - sixes > 1) {
@@ -159,20 +159,21 @@ pub fn one_per_family(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// The networks that were added to the cluster and hold at least one range of this size. Agents accept the same ones
 /// (`knarr.network.pod_routes.pod_ranges`).
-fn added(cluster: &dyn Cluster, size: u8) -> Vec<Cidr> {
+fn added_networks(cluster: &dyn Cluster, size: u8) -> Vec<Cidr> {
     let Some(namespace) = cluster.object("namespaces", "kube-system") else { return Vec::new() };
     let canonical = |text: &str| Cidr::parse(text).filter(|network| network.to_string() == text);
-    let listed = namespace.str_at(&["metadata", "annotations", ADDED]).split(',').filter_map(canonical);
+    let listed =
+        namespace.str_at(&["metadata", "annotations", ADDED_RANGES_ANNOTATION]).split(',').filter_map(canonical);
     listed.filter(|network| (8..=size).contains(&network.prefix)).collect()
 }
 
 /// Whether its pods have a network. A Node without a reported status is not running yet; it gets its range later.
-fn is_networked(node: &Value) -> bool {
+fn needs_pod_cidr(node: &Value) -> bool {
     let runtime = node.str_at(&["status", "nodeInfo", "containerRuntimeVersion"]);
-    !runtime.is_empty() && !runtime.starts_with(HOLLOW)
+    !runtime.is_empty() && !runtime.starts_with(HOLLOW_RUNTIME)
 }
 
-impl Behavior for Nodes {
+impl Behavior for PodCidrAllocator {
     /// Reserves the ranges in the spec of a new Node, or assigns one. A Node keeps its ranges. One without a range gets
     /// one at a later write, if one is free then.
     fn allocate(
@@ -182,18 +183,18 @@ impl Behavior for Nodes {
         old: Option<&Value>,
         _subresource: &str,
     ) -> Result<Claims, Refusal> {
-        let Some((configured, size)) = self.ranges.filter(|_| old.is_none_or(|old| named(old).is_empty())) else {
+        let Some((configured, size)) = self.ranges.filter(|_| old.is_none_or(|old| pod_cidrs(old).is_empty())) else {
             return Ok(Claims::default());
         };
         let mut claims = Claims { holder: metadata::name(node).to_owned(), ..Claims::default() };
-        let networks: Vec<Cidr> = std::iter::once(configured).chain(added(cluster, size)).collect();
-        let asked: Vec<String> = named(node).into_iter().map(str::to_owned).collect();
+        let networks: Vec<Cidr> = std::iter::once(configured).chain(added_networks(cluster, size)).collect();
+        let asked: Vec<String> = pod_cidrs(node).into_iter().map(str::to_owned).collect();
         let Some(first) = asked.first() else {
-            if !is_networked(node) {
+            if !needs_pod_cidr(node) {
                 return Ok(claims);
             }
             let uid = node.str_at(&["metadata", "uid"]);
-            if let Some(given) = networks.iter().find_map(|all| self.next(cluster, *all, size, uid)) {
+            if let Some(given) = networks.iter().find_map(|all| self.next_free(cluster, *all, size, uid)) {
                 claims.take.insert(given.key());
                 node.set_path(&["spec", "podCIDR"], given.to_string());
                 node.set_path(&["spec", "podCIDRs"], value!([(given.to_string())]));
@@ -226,24 +227,24 @@ impl Behavior for Nodes {
     }
 
     fn release(&self, cluster: &dyn Cluster, node: &Value) -> Claims {
-        let keys = named(node).into_iter().filter_map(Cidr::parse).map(Cidr::key);
+        let keys = pod_cidrs(node).into_iter().filter_map(Cidr::parse).map(Cidr::key);
         // A Node that had a range before ranges were recorded must not release another Node's.
         let own = keys.filter(|key| cluster.holder(key).as_deref() == Some(metadata::name(node)));
         Claims { release: own.collect(), ..Claims::default() }
     }
 }
 
-impl Nodes {
+impl PodCidrAllocator {
     /// Picks the next free range round-robin, so that a released range is not reused at once and concurrent Nodes try
     /// different ones. If the Node has just lost a race for a range, another master is at the same position, so this
     /// one jumps elsewhere.
-    fn next(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
-        let span = Cidr::span(size);
-        let count = Cidr::span(all.prefix) / span;
+    fn next_free(&self, cluster: &dyn Cluster, all: Cidr, size: u8, uid: &str) -> Option<Cidr> {
+        let span = Cidr::address_count(size);
+        let count = Cidr::address_count(all.prefix) / span;
         let at = |offset: u64| Cidr { first: all.first + (offset * span) as u32, prefix: size };
 
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(uid);
-        let offered = &self.offered[hash as usize % OFFERS];
+        let offered = &self.offered[hash as usize % OFFERS_MAX];
         let last = offered.load(Ordering::Relaxed);
         let has_lost = last >> 32 == hash >> 32 && Cidr { first: last as u32, prefix: size }.is_taken(cluster);
 
@@ -277,7 +278,7 @@ mod tests {
             self.keys.get(key).cloned()
         }
 
-        fn held(&self, prefix: &str) -> Vec<String> {
+        fn reserved_keys(&self, prefix: &str) -> Vec<String> {
             let found: Vec<_> = self.keys.iter().filter_map(|key| key.strip_prefix(prefix)).map(String::from).collect();
             self.reads.fetch_add(found.len() as u64, Ordering::Relaxed);
             found
@@ -292,12 +293,12 @@ mod tests {
         }
     }
 
-    fn master(size: u8) -> Nodes {
+    fn master(size: u8) -> PodCidrAllocator {
         let settings = format!(r#"{{"podRanges":["10.0.0.0/8",{size}]}}"#);
         serde_json::from_str(&settings).expect("settings")
     }
 
-    fn offer(master: &Nodes, held: &Held, uid: &str) -> String {
+    fn offer(master: &PodCidrAllocator, held: &Held, uid: &str) -> String {
         let status = value!({ "nodeInfo": { "containerRuntimeVersion": "containerd://2" } });
         let mut node = value!({ "metadata": { "name": "n", "uid": uid }, "status": status });
         let claims = master.allocate(held, &mut node, None, "").expect("no refusal");

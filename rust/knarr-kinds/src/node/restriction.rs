@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use knarr_pod::{MIRROR, ReferenceKind, refers_to};
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, found, not_found};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, not_found};
 use knarr_schema::error::quote;
 use knarr_schema::rules::NULL;
-use knarr_schema::rules::immutable::{same, same_except};
+use knarr_schema::rules::immutable::{semantic_eq, semantic_eq_except};
 use knarr_value::Value;
 use serde::Deserialize;
 
@@ -78,32 +78,32 @@ impl Plugin for NodeRestriction {
         }
     }
 
-    fn mutate(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, value: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         let Some(node) = node_of(request) else { return Ok(()) };
         if node.is_empty() {
             let why = format!("could not determine node from user {}", quote(&request.user.name));
             return Err(request.forbidden(value, why));
         }
         match (request.group, request.resource) {
-            ("", "pods") => pod(request, node, value, reads),
-            ("", "nodes") => own_node(request, node, value),
-            ("", "serviceaccounts") => token(request, node, value, reads),
-            ("coordination.k8s.io", "leases") => lease(request, node, value),
-            ("", "persistentvolumeclaims") => claim(request, node, value),
+            ("", "pods") => admit_pod(request, node, value, reads),
+            ("", "nodes") => admit_node(request, node, value),
+            ("", "serviceaccounts") => admit_token(request, node, value, reads),
+            ("coordination.k8s.io", "leases") => admit_lease(request, node, value),
+            ("", "persistentvolumeclaims") => admit_claim(request, node, value),
             ("storage.k8s.io", "csinodes") if name_of(request, value) != node => {
                 Err(request.forbidden(value, "can only access CSINode with the same name as the requesting node"))
             }
-            ("resource.k8s.io", "resourceslices") => resource_slice(request, node, value),
+            ("resource.k8s.io", "resourceslices") => admit_resource_slice(request, node, value),
             _ => Ok(()),
         }
     }
 }
 
-fn pod(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+fn admit_pod(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'_>) -> Result<(), Denial> {
     let old_node = request.old.map_or("", |old| old.str_at(&["spec", "nodeName"]));
     let deny = |why: String| Err(request.forbidden(value, why));
     match (request.subresource, request.operation) {
-        ("", Operation::Create) => mirror(request, node, value, reads),
+        ("", Operation::Create) => admit_mirror_pod(request, node, value, reads),
         ("", Operation::Delete) if old_node == node => Ok(()),
         ("", Operation::Delete) => {
             deny(format!("node \"{node}\" can only delete pods with spec.nodeName set to itself"))
@@ -122,13 +122,13 @@ fn pod(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'
                 (["status", "resourceClaimStatuses"], "resource claim statuses"),
                 (["status", "extendedResourceClaimStatus"], "extended resource claim status"),
             ] {
-                if changes(request, value, &path) {
+                if changes_field(request, value, &path) {
                     return deny(format!("node \"{node}\" cannot update {what}"));
                 }
             }
             Ok(())
         }
-        ("eviction", _) => match found(reads, "pods", request.name) {
+        ("eviction", _) => match find_object(reads, "pods", request.name) {
             None => Err(not_found("pods", request.name)),
             Some(pod) if pod.str_at(&["spec", "nodeName"]) == node => Ok(()),
             Some(_) => deny(format!("node {node} can only evict pods with spec.nodeName set to itself")),
@@ -139,7 +139,7 @@ fn pod(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'
     }
 }
 
-fn mirror(request: &AdmissionRequest<'_>, node: &str, pod: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+fn admit_mirror_pod(request: &AdmissionRequest<'_>, node: &str, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
     let deny = |why: String| Err(request.forbidden(pod, why));
     if pod.path(&["metadata", "annotations", MIRROR]).is_none() {
         return deny(format!("pod does not have \"{MIRROR}\" annotation, node \"{node}\" can only create mirror pods"));
@@ -162,7 +162,7 @@ fn mirror(request: &AdmissionRequest<'_>, node: &str, pod: &Value, reads: Reads<
     if owner.get("blockOwnerDeletion").and_then(Value::as_bool) == Some(true) {
         return deny(format!("node \"{node}\" must not set blockOwnerDeletion on an owner reference"));
     }
-    let Some(object) = found(reads, "nodes", node) else { return Err(not_found("nodes", node)) };
+    let Some(object) = find_object(reads, "nodes", node) else { return Err(not_found("nodes", node)) };
     let uid = object.str_at(&["metadata", "uid"]);
     if text("uid") != uid {
         return deny(format!("node {node} UID mismatch: expected {} got {uid}", text("uid")));
@@ -195,11 +195,11 @@ fn referenced_resource(pod: &Value) -> Option<&'static str> {
     known.or(unknown.then_some("an unknown source of a projected volume"))
 }
 
-fn claim(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
+fn admit_claim(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {
     let Some(old) = request.old.filter(|_| request.subresource == "status") else {
         return Err(request.forbidden(value, "may only update PVC status"));
     };
-    if same_except(value, old, &EXPANSION_FIELDS) {
+    if semantic_eq_except(value, old, &EXPANSION_FIELDS) {
         return Ok(());
     }
     let why =
@@ -207,7 +207,7 @@ fn claim(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<()
     Err(request.forbidden(value, why))
 }
 
-fn resource_slice(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
+fn admit_resource_slice(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {
     let verb = match request.operation {
         Operation::Create => "create",
         Operation::Delete => "delete",
@@ -225,11 +225,11 @@ fn name_of<'a>(request: &AdmissionRequest<'a>, value: &'a Value) -> &'a str {
     if request.name.is_empty() { value.str_at(&["metadata", "name"]) } else { request.name }
 }
 
-fn changes(request: &AdmissionRequest<'_>, value: &Value, path: &[&str]) -> bool {
-    !same(value.path(path).unwrap_or(&NULL), request.old.and_then(|old| old.path(path)).unwrap_or(&NULL))
+fn changes_field(request: &AdmissionRequest<'_>, value: &Value, path: &[&str]) -> bool {
+    !semantic_eq(value.path(path).unwrap_or(&NULL), request.old.and_then(|old| old.path(path)).unwrap_or(&NULL))
 }
 
-fn own_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
+fn admit_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {
     let deny = |why: String| Err(request.forbidden(value, why));
     let requested = name_of(request, value);
     if requested != node {
@@ -251,10 +251,10 @@ fn own_node(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result
     if request.operation != Operation::Update {
         return Ok(());
     }
-    if changes(request, value, &["spec", "taints"]) {
+    if changes_field(request, value, &["spec", "taints"]) {
         return deny(format!("node \"{node}\" is not allowed to modify taints"));
     }
-    if changes(request, value, &["metadata", "ownerReferences"]) {
+    if changes_field(request, value, &["metadata", "ownerReferences"]) {
         return deny(format!("node \"{node}\" is not allowed to modify ownerReferences"));
     }
     let bad = forbidden_labels(value, old);
@@ -271,14 +271,14 @@ fn forbidden_labels(new: &Value, old: &Value) -> String {
     let (new, old) = (labels(new), labels(old));
     let mut bad = BTreeSet::new();
     for (key, _) in new.iter().chain(old.iter()) {
-        if new.get(key) != old.get(key) && !allowed_label(key) {
+        if new.get(key) != old.get(key) && !is_allowed_label(key) {
             bad.insert(key.to_string());
         }
     }
     bad.into_iter().collect::<Vec<_>>().join(", ")
 }
 
-fn allowed_label(key: &str) -> bool {
+fn is_allowed_label(key: &str) -> bool {
     let space = key.split_once('/').map_or("", |(space, _)| space);
     let under = |domain: &str| space == domain || space.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
     if under("node-restriction.kubernetes.io") {
@@ -288,7 +288,7 @@ fn allowed_label(key: &str) -> bool {
     !kubernetes || KUBELET_LABELS.contains(&key) || under("kubelet.kubernetes.io") || under("node.kubernetes.io")
 }
 
-fn token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+fn admit_token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads<'_>) -> Result<(), Denial> {
     if request.subresource != "token" || request.operation != Operation::Create {
         return Ok(());
     }
@@ -300,7 +300,7 @@ fn token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads
     if text("uid").is_empty() {
         return deny("node requested token with a pod binding without a uid".into());
     }
-    let Some(pod) = found(reads, "pods", text("name")) else { return Err(not_found("pods", text("name"))) };
+    let Some(pod) = find_object(reads, "pods", text("name")) else { return Err(not_found("pods", text("name"))) };
     if pod.str_at(&["metadata", "uid"]) != text("uid") {
         return deny(format!(
             "the UID in the bound object reference ({}) does not match the UID in record. The object might have been deleted and then recreated",
@@ -313,7 +313,7 @@ fn token(request: &AdmissionRequest<'_>, node: &str, value: &Value, reads: Reads
     Ok(())
 }
 
-fn lease(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denied> {
+fn admit_lease(request: &AdmissionRequest<'_>, node: &str, value: &Value) -> Result<(), Denial> {
     const NAMESPACE: &str = "kube-node-lease";
     let deny = |why: String| Err(request.forbidden(value, why));
     let name = name_of(request, value);

@@ -1,7 +1,7 @@
 //! TaintNodesByCondition: a new node gets a taint, so that no pods are scheduled to it until it is ready. The node
 //! lifecycle controller removes the taint.
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Plugin, Reads, push};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_at};
 use knarr_value::{Value, value};
 use serde::Deserialize;
 
@@ -13,7 +13,7 @@ pub struct TaintNodesByCondition {
 }
 
 impl Plugin for TaintNodesByCondition {
-    fn mutate(&self, request: &AdmissionRequest<'_>, node: &mut Value, _: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, node: &mut Value, _: Reads<'_>) -> Result<(), Denial> {
         if request.operation != Operation::Create || !request.subresource.is_empty() {
             return Ok(());
         }
@@ -21,7 +21,7 @@ impl Plugin for TaintNodesByCondition {
         let same =
             |taint: &Value| taint.str_at(&["key"]) == self.not_ready && taint.str_at(&["effect"]) == "NoSchedule";
         if !taints.iter().any(same) {
-            push(node, &["spec"], "taints", value!({ "key": (self.not_ready.as_str()), "effect": "NoSchedule" }));
+            append_at(node, &["spec"], "taints", value!({ "key": (self.not_ready.as_str()), "effect": "NoSchedule" }));
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ fn annotation<'v>(pod: &'v Value, key: &str) -> Option<&'v str> {
 }
 
 /// Checks a Pod.
-pub fn of_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let path = metadata.field("annotations");
     if let Some(old) = scope.old {
@@ -46,7 +46,7 @@ pub fn of_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a pod template. Kubernetes' errors omit `metadata` here.
-pub fn of_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_values(scope, &scope.path.field("annotations"), errors);
 }
 
@@ -60,7 +60,7 @@ fn check_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>
         let invalid = |shown: &str, detail: &str| FieldError::invalid(path.key(key).text(), shown, detail);
         if key == MIRROR && text(spec, "nodeName").is_empty() {
             errors.push(invalid(value, "must set spec.nodeName if mirror pod annotation is set"));
-        } else if key == DELETION_COST && !is_cost(value) {
+        } else if key == DELETION_COST && !is_deletion_cost(value) {
             errors.push(invalid(value, "must be a 32bit integer"));
         } else if key == SECCOMP_POD || key.starts_with(SECCOMP_CONTAINER) {
             let shown = value.strip_prefix("localhost/").unwrap_or(value);
@@ -78,7 +78,7 @@ fn check_values(scope: &Scope<'_>, path: &Path<'_>, errors: &mut Vec<FieldError>
     }
 }
 
-fn is_cost(text: &str) -> bool {
+fn is_deletion_cost(text: &str) -> bool {
     text == "0" || (!text.starts_with(['+', '0']) && text.parse::<i32>().is_ok())
 }
 

@@ -23,7 +23,7 @@ fn has_condition(object: &Value, name: &str) -> bool {
 }
 
 /// The text for a container that terminated without a reason.
-fn exit(prefix: &str, terminated: &Value) -> String {
+fn exit_reason(prefix: &str, terminated: &Value) -> String {
     match number(terminated, &["signal"]) {
         0 => format!("{prefix}ExitCode:{}", number(terminated, &["exitCode"])),
         signal => format!("{prefix}Signal:{signal}"),
@@ -39,7 +39,7 @@ fn summarize(pod: &Value) -> Summary {
         reason = "SchedulingGated".into();
     }
     let inits = list(pod, &["spec", "initContainers"]);
-    let by_name = crate::by_field(inits, "name");
+    let by_name = crate::index_by_field(inits, "name");
     let restartable = |name: &str| by_name.get(name).is_some_and(|c| c.str_at(&["restartPolicy"]) == "Always");
     let total = list(pod, &["spec", "containers"]).len()
         + inits.iter().filter(|c| c.str_at(&["restartPolicy"]) == "Always").count();
@@ -52,10 +52,10 @@ fn summarize(pod: &Value) -> Summary {
         let count = number(status, &["restartCount"]);
         let finished = status.str_at(&["lastState", "terminated", "finishedAt"]);
         restarts += count;
-        later(&mut last, finished);
+        keep_latest(&mut last, finished);
         if sidecar {
             sidecar_restarts += count;
-            later(&mut sidecar_last, finished);
+            keep_latest(&mut sidecar_last, finished);
         }
         let terminated = status.path(&["state", "terminated"]);
         if terminated.is_some_and(|t| number(t, &["exitCode"]) == 0) {
@@ -67,7 +67,7 @@ fn summarize(pod: &Value) -> Summary {
         }
         let waiting = status.str_at(&["state", "waiting", "reason"]);
         reason = match terminated {
-            Some(t) if t.str_at(&["reason"]).is_empty() => exit("Init:", t),
+            Some(t) if t.str_at(&["reason"]).is_empty() => exit_reason("Init:", t),
             Some(t) => format!("Init:{}", t.str_at(&["reason"])),
             None if !waiting.is_empty() && waiting != "PodInitializing" => format!("Init:{waiting}"),
             None => format!("Init:{i}/{}", inits.len()),
@@ -80,13 +80,13 @@ fn summarize(pod: &Value) -> Summary {
         let mut running = false;
         for status in list(pod, &["status", "containerStatuses"]).iter().rev() {
             restarts += number(status, &["restartCount"]);
-            later(&mut last, status.str_at(&["lastState", "terminated", "finishedAt"]));
+            keep_latest(&mut last, status.str_at(&["lastState", "terminated", "finishedAt"]));
             let waiting = status.str_at(&["state", "waiting", "reason"]);
             if !waiting.is_empty() {
                 reason = waiting.to_owned();
             } else if let Some(t) = status.path(&["state", "terminated"]) {
                 let why = t.str_at(&["reason"]);
-                reason = if why.is_empty() { exit("", t) } else { why.to_owned() };
+                reason = if why.is_empty() { exit_reason("", t) } else { why.to_owned() };
             } else if flag(status, "ready") && status.path(&["state", "running"]).is_some() {
                 running = true;
                 ready += 1;
@@ -106,22 +106,22 @@ fn summarize(pod: &Value) -> Summary {
     Summary { ready, total, reason, restarts, last_restart: last }
 }
 
-fn later(last: &mut String, at: &str) {
+fn keep_latest(last: &mut String, at: &str) {
     if at > last.as_str() {
         *last = at.to_owned();
     }
 }
 
-pub fn ready(row: &Row<'_>) -> Value {
+pub fn ready_cell(row: &Row<'_>) -> Value {
     let s = summarize(row.object);
     format!("{}/{}", s.ready, s.total).into()
 }
 
-pub fn status(row: &Row<'_>) -> Value {
+pub fn status_cell(row: &Row<'_>) -> Value {
     summarize(row.object).reason.into()
 }
 
-pub fn restarts(row: &Row<'_>) -> Value {
+pub fn restarts_cell(row: &Row<'_>) -> Value {
     let s = summarize(row.object);
     if s.restarts != 0 && !s.last_restart.is_empty() {
         let ago = time_since(Some(&Value::from(s.last_restart)), row.now);
@@ -130,17 +130,17 @@ pub fn restarts(row: &Row<'_>) -> Value {
     s.restarts.to_string().into()
 }
 
-pub fn ip(row: &Row<'_>) -> Value {
+pub fn ip_cell(row: &Row<'_>) -> Value {
     let first = list(row.object, &["status", "podIPs"]).first().map(|p| p.str_at(&["ip"])).unwrap_or_default();
     if first.is_empty() { "<none>" } else { first }.into()
 }
 
-pub fn readiness_gates(row: &Row<'_>) -> Value {
+pub fn readiness_gates_cell(row: &Row<'_>) -> Value {
     let gates = list(row.object, &["spec", "readinessGates"]);
     if gates.is_empty() {
         return "<none>".into();
     }
-    let conditions = crate::by_field(list(row.object, &["status", "conditions"]), "type");
+    let conditions = crate::index_by_field(list(row.object, &["status", "conditions"]), "type");
     let found = gates.iter().filter_map(|gate| conditions.get(gate.str_at(&["conditionType"])));
     let met = found.filter(|condition| condition.str_at(&["status"]) == "True").count();
     format!("{met}/{}", gates.len()).into()

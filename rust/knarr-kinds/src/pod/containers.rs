@@ -7,7 +7,7 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
 /// Checks a list of containers that run together: no two may use the same host port.
-pub fn host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, container) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let place = scope.path.index(index);
@@ -28,7 +28,7 @@ pub fn host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a PodSpec: an init container must not have the name of another container.
-pub fn init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = |container: &Value| container.get("name").and_then(Value::as_str).unwrap_or("").to_string();
     let mut seen: BTreeSet<String> = scope.get("containers").as_list().unwrap_or(&[]).iter().map(name).collect();
     let path = scope.path.field("initContainers");
@@ -44,7 +44,7 @@ pub fn init_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks a PodSpec with the host's network: the host port must equal the container port. A template may omit it,
 /// because it is set when the pod is created.
-pub fn host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // A pod has a status, a template does not.
     let template = scope.frame.parent.is_some_and(|f| f.value.get("status").is_none());
     let list = scope.path.field("containers");
@@ -63,7 +63,7 @@ pub fn host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a container: each `envFrom` has exactly one source. Kubernetes' error names the list.
-pub fn env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.path.field("envFrom");
     for (index, source) in scope.get("envFrom").as_list().unwrap_or(&[]).iter().enumerate() {
         let place = list.index(index);
@@ -97,7 +97,7 @@ pub fn env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a container: its resize policy.
-pub fn resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("resizePolicy");
     let never = scope.frame.parent.and_then(|f| f.value.get("restartPolicy")).and_then(Value::as_str) == Some("Never");
     let mut seen = BTreeSet::new();
@@ -122,7 +122,7 @@ pub fn resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// A SecurityContext, printed like Go's internal struct: with Go's field names, and null if not set.
-fn shown(context: &Value) -> Value {
+fn format_security_context(context: &Value) -> Value {
     let fields = [
         ("Capabilities", "capabilities"),
         ("Privileged", "privileged"),
@@ -152,22 +152,22 @@ fn shown(context: &Value) -> Value {
     Value::Map(map)
 }
 
-pub fn escalation_privileged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_escalation_privileged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
-    errors.push(FieldError::invalid(scope.path.text(), shown(scope.value), detail));
+    errors.push(FieldError::invalid(scope.path.text(), format_security_context(scope.value), detail));
 }
 
-pub fn escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let added = scope.value.path(&["capabilities", "add"]).and_then(Value::as_list).unwrap_or(&[]);
     for _ in added.iter().filter(|cap| cap.as_str() == Some("CAP_SYS_ADMIN")) {
         let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
-        errors.push(FieldError::invalid(scope.path.text(), shown(scope.value), detail));
+        errors.push(FieldError::invalid(scope.path.text(), format_security_context(scope.value), detail));
     }
 }
 
 /// Checks the init containers, which are checked one by one. Kubernetes' errors name the first in any case.
-pub fn init_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_init_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for container in scope.value.as_list().unwrap_or(&[]).iter().filter(|container| container.get("ports").is_some()) {
-        host_ports(&Scope { value: &Value::List(vec![container.clone()]), old: None, ..*scope }, errors);
+        validate_host_ports(&Scope { value: &Value::List(vec![container.clone()]), old: None, ..*scope }, errors);
     }
 }

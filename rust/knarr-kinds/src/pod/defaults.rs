@@ -6,8 +6,8 @@ use knarr_value::{Map, Str, Value};
 use crate::sort;
 
 /// Missing requests of a container become its limits.
-pub fn container_requests(pod: &mut Value) {
-    for_containers(pod, |container| {
+pub fn default_container_requests(pod: &mut Value) {
+    for_each_container(pod, |container| {
         if let Some(resources) = container.get_mut("resources") {
             requests_from_limits(resources);
         }
@@ -15,13 +15,13 @@ pub fn container_requests(pod: &mut Value) {
 }
 
 /// With the host's network, the host port equals the container port.
-pub fn host_ports(pod: &mut Value) {
+pub fn default_host_ports(pod: &mut Value) {
     if pod.path(&["spec", "hostNetwork"]).and_then(Value::as_bool) == Some(true) {
-        for_containers(pod, host_network_ports);
+        for_each_container(pod, default_host_network_ports);
     }
 }
 
-fn for_containers(pod: &mut Value, mut f: impl FnMut(&mut Value)) {
+fn for_each_container(pod: &mut Value, mut f: impl FnMut(&mut Value)) {
     for list in ["containers", "initContainers"] {
         let containers = pod.path_mut(&["spec", list]).and_then(Value::as_list_mut);
         containers.into_iter().flatten().for_each(&mut f);
@@ -29,7 +29,7 @@ fn for_containers(pod: &mut Value, mut f: impl FnMut(&mut Value)) {
 }
 
 /// Applied to a container or an image volume: Always for `:latest` or no tag, else IfNotPresent.
-pub fn image_pull_policy(value: &mut Value) {
+pub fn default_image_pull_policy(value: &mut Value) {
     let Some(map) = value.as_map_mut() else { return };
     let (policy, image) = match map.contains_key("reference") {
         true => ("pullPolicy", "reference"),
@@ -92,7 +92,7 @@ fn requests_from_limits(resources: &mut Value) {
 }
 
 /// Pod-level requests, from the pod's limits and its containers' requests.
-pub fn pod_level_requests(pod: &mut Value) {
+pub fn default_pod_level_requests(pod: &mut Value) {
     let limits = match pod.path(&["spec", "resources", "limits"]).and_then(Value::as_map) {
         Some(limits) if !limits.is_empty() => limits.clone(),
         _ => return,
@@ -117,7 +117,7 @@ pub fn pod_level_requests(pod: &mut Value) {
     pod.set_path(&["spec", "resources", "requests"], Value::Map(requests));
 }
 
-fn host_network_ports(container: &mut Value) {
+fn default_host_network_ports(container: &mut Value) {
     for port in container.get_mut("ports").and_then(Value::as_list_mut).into_iter().flatten() {
         let number = port.get("containerPort").unwrap_or(&NULL).clone();
         let Some(port) = port.as_map_mut() else { continue };
@@ -133,7 +133,7 @@ fn host_network_ports(container: &mut Value) {
 
 /// Copies the containers' huge pages to the pod-level resources of a new pod. This is not a default, because a stored
 /// pod's spec must not change.
-pub fn pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
+pub fn set_pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
     let Some(resources) = pod.path(&["spec", "resources"]).filter(|resources| !resources.is_empty()) else { return };
     let is_given = |name: &str| ["requests", "limits"].iter().any(|which| resources.path(&[which, name]).is_some());
     let mut sums = super::resources::sum_of(pod.get("spec").unwrap_or(&NULL), "limits");
@@ -142,7 +142,7 @@ pub fn pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
         pod.set_path(&["spec", "resources", "limits", name], sum.canonical());
     }
     if !sums.is_empty() {
-        pod_level_requests(pod);
+        default_pod_level_requests(pod);
     }
 }
 

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use knarr_pod::MIRROR;
 use knarr_schema::FieldError;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 
 use super::update::diff;
-use crate::{by_field, list, text};
+use crate::{index_by_field, list, text};
 
 /// Checks a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
 /// containers do not change.
-pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let containers = ["containers", "initContainers"].into_iter().flat_map(|field| list(scope.value, field));
     let others: BTreeSet<&str> = containers.map(|container| text(container, "name")).collect();
     let path = scope.path.field("ephemeralContainers");
@@ -28,12 +28,12 @@ pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(FieldError::not_found(place.child("targetContainerName"), target));
         }
     }
-    let new = by_field(new, "name");
+    let new = index_by_field(new, "name");
     for old in list(scope.old.unwrap_or(&NULL), "ephemeralContainers") {
         let name = text(old, "name");
         let why = match new.get(name) {
             None => "may not be removed\n".to_owned(),
-            Some(new) if !same(new, old) => format!("may not be changed\n{}", diff(old, new)),
+            Some(new) if !semantic_eq(new, old) => format!("may not be changed\n{}", diff(old, new)),
             Some(_) => continue,
         };
         errors.push(FieldError::forbidden(path.text(), format!("existing ephemeral containers {name:?} {why}")));
@@ -41,7 +41,7 @@ pub fn added(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Rejects ephemeral containers in a mirror pod. The node runs that pod from a file and would ignore them.
-pub fn not_static(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_not_static(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = ["spec", "ephemeralContainers"];
     let changed = scope.value.path(&path) != scope.old.and_then(|old| old.path(&path));
     if changed && scope.value.path(&["metadata", "annotations", MIRROR]).is_some() {

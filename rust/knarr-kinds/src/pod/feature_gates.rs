@@ -7,17 +7,17 @@ use knarr_value::Value;
 use super::CONTAINER_LISTS;
 
 /// Paths to the fields. A step that reaches a list continues in each item.
-const OF_SPEC: [&[&str]; 5] = [
+const GATED_SPEC_FIELDS: [&[&str]; 5] = [
     &["ephemeralContainers", "restartPolicy"],
     &["ephemeralContainers", "restartPolicyRules"],
     &["hostnameOverride"],
     &["volumes", "projected", "sources", "clusterTrustBundle"],
     &["volumes", "projected", "sources", "podCertificate"],
 ];
-const OF_CONTAINER: [&[&str]; 2] = [&["env", "valueFrom", "fileKeyRef"], &["lifecycle", "stopSignal"]];
+const GATED_CONTAINER_FIELDS: [&[&str]; 2] = [&["env", "valueFrom", "fileKeyRef"], &["lifecycle", "stopSignal"]];
 
 /// Where a CronJob, other workloads, a PodTemplate and a Pod have their PodSpec.
-const SPECS: [&[&str]; 4] = [
+const POD_SPEC_PATHS: [&[&str]; 4] = [
     &["spec", "jobTemplate", "spec", "template", "spec"],
     &["spec", "template", "spec"],
     &["template", "spec"],
@@ -33,18 +33,18 @@ pub fn drop_status_fields(status: &mut Value) {
 
 /// Drops the gated fields of a Pod or a pod template.
 pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
-    let Some(place) = SPECS.into_iter().find(|place| object.path(place).is_some()) else { return };
+    let Some(place) = POD_SPEC_PATHS.into_iter().find(|place| object.path(place).is_some()) else { return };
     // A controller finds its objects by comparing templates, so an owned template must stay equal to its owner's.
     if place.contains(&"template") && object.path(&["metadata", "ownerReferences"]).is_some() {
         return;
     }
     let Some(spec) = object.path_mut(place) else { return };
     let old = old.and_then(|old| old.path(place));
-    drop_unused(spec, old, &OF_SPEC);
+    drop_unused(spec, old, &GATED_SPEC_FIELDS);
     align_service_account(spec, old);
     for field in CONTAINER_LISTS {
         if let Some(containers) = spec.get_mut(field) {
-            drop_unused(containers, old.and_then(|old| old.get(field)), &OF_CONTAINER);
+            drop_unused(containers, old.and_then(|old| old.get(field)), &GATED_CONTAINER_FIELDS);
         }
     }
 }

@@ -5,7 +5,7 @@ use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
 /// Checks an HTTPGetAction; errors name the list.
-pub fn header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for header in scope.get("httpHeaders").as_list().unwrap_or(&[]) {
         let name = header.get("name").and_then(Value::as_str).unwrap_or("");
         for message in formats::by_name("httpHeaderName").map(|f| f(name)).unwrap_or_default() {
@@ -16,7 +16,7 @@ pub fn header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks a sleep: it must not exceed the pod's grace period. The surrounding groups are handler, lifecycle, container
 /// and PodSpec.
-pub fn sleep_seconds(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_sleep_seconds(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut frame: Option<&Frame<'_>> = Some(scope.frame);
     let mut grace = None;
     while let Some(at) = frame {

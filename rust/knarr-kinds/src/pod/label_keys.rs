@@ -20,23 +20,23 @@ pub fn merge(pod: &mut Value, _old: Option<&Value>) {
     let Some(labels) = pod.path(&["metadata", "labels"]).and_then(Value::as_map).cloned() else { return };
     let Some(spec) = pod.get_mut("spec") else { return };
     for constraint in list(spec, "topologySpreadConstraints") {
-        add(constraint, &labels, "matchLabelKeys", "In");
+        add_requirements(constraint, &labels, "matchLabelKeys", "In");
     }
     let Some(affinity) = spec.get_mut("affinity") else { return };
     for kind in ["podAffinity", "podAntiAffinity"] {
         let Some(terms) = affinity.get_mut(kind) else { continue };
-        list(terms, REQUIRED).iter_mut().for_each(|term| both(term, &labels));
+        list(terms, REQUIRED).iter_mut().for_each(|term| merge_term(term, &labels));
         for weighted in list(terms, PREFERRED) {
             if let Some(term) = weighted.get_mut("podAffinityTerm") {
-                both(term, &labels);
+                merge_term(term, &labels);
             }
         }
     }
 }
 
-fn both(term: &mut Value, labels: &Map) {
-    add(term, labels, "matchLabelKeys", "In");
-    add(term, labels, "mismatchLabelKeys", "NotIn");
+fn merge_term(term: &mut Value, labels: &Map) {
+    add_requirements(term, labels, "matchLabelKeys", "In");
+    add_requirements(term, labels, "mismatchLabelKeys", "NotIn");
 }
 
 fn list<'v>(value: &'v mut Value, field: &str) -> &'v mut [Value] {
@@ -47,7 +47,7 @@ fn list<'v>(value: &'v mut Value, field: &str) -> &'v mut [Value] {
 }
 
 /// A term without a selector matches nothing, so it stays as it is.
-fn add(term: &mut Value, labels: &Map, field: &str, operator: &str) {
+fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str) {
     let keys = term.get(field).and_then(Value::as_list).unwrap_or_default();
     let keys = keys.iter().filter_map(Value::as_str);
     let added: Vec<Value> = keys

@@ -11,9 +11,9 @@ const SPEC: &str = "io.k8s.api.core.v1.PodSpec";
 const STATUS: &str = "io.k8s.api.core.v1.PodStatus";
 
 #[derive(Deserialize)]
-pub struct Pods {}
+pub struct PodBehavior {}
 
-impl Behavior for Pods {
+impl Behavior for PodBehavior {
     /// Like the pod strategy's CheckGracefulDelete: a pod without a node, or one that has ended, gets no grace period.
     fn grace_seconds(&self, pod: &Value, asked: Option<i64>) -> Option<i64> {
         let unscheduled = pod.str_at(&["spec", "nodeName"]).is_empty();
@@ -62,7 +62,7 @@ impl Behavior for Pods {
                 )));
             }
         }
-        let refused = if metadata::deleting(pod) {
+        let refused = if metadata::is_deleting(pod) {
             Some(format!("pod {name} is being deleted, cannot be assigned to a host"))
         } else if !pod.str_at(&["spec", "nodeName"]).is_empty() {
             Some(format!("pod {name} is already assigned to node {}", quote(pod.str_at(&["spec", "nodeName"]))))
@@ -79,14 +79,14 @@ impl Behavior for Pods {
         for (key, value) in annotations.into_iter().flat_map(Map::iter) {
             pod.set_path(&["metadata", "annotations", key], value.clone());
         }
-        scheduled(types, pod.make_map().entry("status").make_map(), now);
+        mark_scheduled(types, pod.make_map().entry("status").make_map(), now);
         Ok(())
     }
 }
 
 /// Sets the condition PodScheduled to True. If it is already True, it keeps its transition time, but loses all other
 /// fields.
-fn scheduled(types: &TypeTable, status: &mut Map, now: WallTime) {
+fn mark_scheduled(types: &TypeTable, status: &mut Map, now: WallTime) {
     let mut conditions = match status.remove("conditions") {
         Some(Value::List(conditions)) => conditions,
         _ => Vec::new(),

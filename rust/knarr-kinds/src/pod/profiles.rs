@@ -16,7 +16,7 @@ const SECCOMP_FIELD: &str = "seccompProfile";
 const APPARMOR_NAME_BYTES_MAX: usize = 4095;
 
 /// A profile in the security context of a PodSpec or a container.
-pub fn of<'v>(holder: &'v Value, field: &str) -> Option<&'v Value> {
+pub fn find<'v>(holder: &'v Value, field: &str) -> Option<&'v Value> {
     holder.path(&["securityContext", field])
 }
 
@@ -42,7 +42,7 @@ pub fn own_apparmor_annotation(
     annotations.as_map()?;
     let key = format!("{APPARMOR}{}", text(container, "name"));
     let profile = parse(annotations.get(&key)?.as_str()?);
-    (profile.is_none() || profile.as_ref() != of(spec, APPARMOR_FIELD)).then_some((key, profile))
+    (profile.is_none() || profile.as_ref() != find(spec, APPARMOR_FIELD)).then_some((key, profile))
 }
 
 /// Gives the containers of a new Pod the AppArmor profiles of its annotations, because nodes read only the fields.
@@ -55,7 +55,7 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
     let mut missing = Vec::new();
     for field in CONTAINER_LISTS.into_iter().filter(|_| !is_windows(spec)) {
         let containers = list(spec, field).iter().enumerate();
-        for (index, container) in containers.filter(|(_, container)| of(container, APPARMOR_FIELD).is_none()) {
+        for (index, container) in containers.filter(|(_, container)| find(container, APPARMOR_FIELD).is_none()) {
             let profile = own_apparmor_annotation(annotations, spec, container).and_then(|(_, profile)| profile);
             missing.extend(profile.filter(is_valid).map(|profile| (field, index, profile)));
         }
@@ -68,7 +68,7 @@ pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
 }
 
 /// Checks a new Pod or a template: an annotation and a field must name the same profile.
-pub fn match_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_annotations_match(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(annotations) = scope.value.path(&["metadata", "annotations"]) else { return };
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
     let mut compare = |key: &str, profile: Option<&Value>, holder: &Path<'_>, (field, what): (&str, &str)| {
@@ -87,11 +87,16 @@ pub fn match_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let place = holder.child(&format!("securityContext.{field}.{part}"));
         errors.push(FieldError::forbidden(place, format!("{what} {word} in annotation and field must match")));
     };
-    compare(SECCOMP_POD, of(spec, SECCOMP_FIELD), &path, (SECCOMP_FIELD, "seccomp"));
+    compare(SECCOMP_POD, find(spec, SECCOMP_FIELD), &path, (SECCOMP_FIELD, "seccomp"));
     each_container(spec, &path, &mut |container, path| {
         let name = text(container, "name");
-        compare(&format!("{SECCOMP_CONTAINER}{name}"), of(container, SECCOMP_FIELD), path, (SECCOMP_FIELD, "seccomp"));
-        let profile = of(container, APPARMOR_FIELD).or(of(spec, APPARMOR_FIELD)).filter(|_| !is_windows(spec));
+        compare(
+            &format!("{SECCOMP_CONTAINER}{name}"),
+            find(container, SECCOMP_FIELD),
+            path,
+            (SECCOMP_FIELD, "seccomp"),
+        );
+        let profile = find(container, APPARMOR_FIELD).or(find(spec, APPARMOR_FIELD)).filter(|_| !is_windows(spec));
         compare(&format!("{APPARMOR}{name}"), profile, path, (APPARMOR_FIELD, "apparmor"));
     });
 }

@@ -30,14 +30,14 @@ const RESOURCES: &[&str] = &[
 /// Options of the rules for downward API references.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Use {
+pub struct ReferenceOptions {
     /// The reference is in a volume rather than an environment variable.
     #[serde(default)]
     pub volume: bool,
 }
 
 /// Whether the downward API supports the path in any context.
-fn convertible(path: &str) -> bool {
+fn is_supported_path(path: &str) -> bool {
     matches!(
         path,
         "metadata.annotations"
@@ -58,7 +58,7 @@ fn convertible(path: &str) -> bool {
     )
 }
 
-pub fn field(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let expressions = if given.volume { VOLUME_FIELDS } else { ENV_FIELDS };
     let (version, path) = (scope.text("apiVersion"), scope.text("fieldPath"));
     if version.is_empty() {
@@ -89,7 +89,7 @@ pub fn field(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
         return;
     }
-    if !convertible(path) {
+    if !is_supported_path(path) {
         errors.push(convert(format!("field label not supported: {path}")));
         return;
     }
@@ -99,7 +99,7 @@ pub fn field(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-pub fn resource(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_resource_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.text("resource");
     let huge = name.starts_with("requests.hugepages-") || name.starts_with("limits.hugepages-");
     if given.volume && scope.text("containerName").is_empty() {
@@ -113,7 +113,7 @@ pub fn resource(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if divisor.is_zero() {
         return;
     }
-    const BYTES: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
+    const BYTE_DIVISORS: &[&str] = &["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
     let text = divisor.canonical();
     let (fine, words) = match name.split_once('.').map_or("", |(_, what)| what) {
         "cpu" => (text == "1m" || text == "1", "1m and 1 are supported with the cpu resource".to_string()),
@@ -124,7 +124,10 @@ pub fn resource(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 _ if huge => "hugepages",
                 _ => return,
             };
-            (BYTES.contains(&&text[..]), format!("{} are supported with the {word} resource", BYTES.join(", ")))
+            (
+                BYTE_DIVISORS.contains(&&text[..]),
+                format!("{} are supported with the {word} resource", BYTE_DIVISORS.join(", ")),
+            )
         }
     };
     if !fine {
@@ -133,7 +136,7 @@ pub fn resource(given: &Use, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// A port by number or by name.
-pub fn port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
         Value::Str(name) => {
             for message in formats::by_name("portName").map(|f| f(name)).unwrap_or_default() {

@@ -4,11 +4,11 @@
 
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_value::Value;
 
-use super::update::put;
+use super::update::set_or_remove;
 use crate::{list, text};
 
 const FIELDS: [&str; 2] = ["initContainers", "containers"];
@@ -29,14 +29,14 @@ pub fn prepare(pod: &mut Value, old: Option<&Value>) {
     for field in FIELDS {
         let merged = merge(list(now, field), list(was, field));
         if !merged.is_empty() {
-            put(&mut spec, field, Some(&Value::List(merged)));
+            set_or_remove(&mut spec, field, Some(&Value::List(merged)));
         }
     }
-    put(pod, "spec", Some(&spec));
-    put(pod, "status", old.get("status"));
+    set_or_remove(pod, "spec", Some(&spec));
+    set_or_remove(pod, "status", old.get("status"));
     if let Some(metadata) = pod.get_mut("metadata") {
         for field in ["labels", "annotations", "finalizers", "ownerReferences"] {
-            put(metadata, field, old.path(&["metadata", field]));
+            set_or_remove(metadata, field, old.path(&["metadata", field]));
         }
     }
 }
@@ -48,7 +48,7 @@ fn merge(new: &[Value], old: &[Value]) -> Vec<Value> {
     let one = |(new, old): (&Value, &Value)| {
         let mut merged = old.clone();
         for field in ["resources", "resizePolicy"] {
-            put(&mut merged, field, new.get(field));
+            set_or_remove(&mut merged, field, new.get(field));
         }
         merged
     };
@@ -56,10 +56,10 @@ fn merge(new: &[Value], old: &[Value]) -> Vec<Value> {
 }
 
 /// Checks the pod, on an update through the subresource.
-pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let before = scope.old.unwrap_or(&NULL);
     let (new, old) = (scope.get("spec"), before.get("spec").unwrap_or(&NULL));
-    if let Some(why) = never(before, old, new) {
+    if let Some(why) = unsupported_reason(before, old, new) {
         errors.clear();
         errors.push(FieldError::forbidden("", why));
         return;
@@ -78,25 +78,26 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if running.is_some_and(|status| status.get("resources").is_none()) {
         errors.push(FieldError::forbidden(path.text(), "Pod running on node without support for resize"));
     }
-    if !same_containers(&path, new, old, errors) {
+    if !validate_containers_unchanged(&path, new, old, errors) {
         return;
     }
     for field in FIELDS {
         let place = path.field(field);
         for (index, (now, was)) in list(new, field).iter().zip(list(old, field)).enumerate() {
-            if field == "containers" || sidecar(was) {
-                removed(&place.index(index), now, was, errors);
+            if field == "containers" || is_sidecar(was) {
+                validate_none_removed(&place.index(index), now, was, errors);
             }
         }
     }
     for field in ["containers", "initContainers"] {
         for (now, was) in list(new, field).iter().zip(list(old, field)) {
-            let (fine, why) = match (field, sidecar(was)) {
-                ("containers", _) => (only_resizable(now, was), "only cpu and memory resources are mutable"),
-                (_, true) => {
-                    (only_resizable(now, was), "only cpu and memory resources for sidecar containers are mutable")
-                }
-                _ => (same(now, was), "resources for non-sidecar init containers are immutable"),
+            let (fine, why) = match (field, is_sidecar(was)) {
+                ("containers", _) => (differs_only_in_resizable(now, was), "only cpu and memory resources are mutable"),
+                (_, true) => (
+                    differs_only_in_resizable(now, was),
+                    "only cpu and memory resources for sidecar containers are mutable",
+                ),
+                _ => (semantic_eq(now, was), "resources for non-sidecar init containers are immutable"),
             };
             if !fine {
                 errors.push(FieldError::forbidden(path.text(), why));
@@ -106,7 +107,7 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Why this pod cannot be resized at all.
-fn never(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
+fn unsupported_reason(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
     let whole = |spec: &Value| {
         AMOUNTS.iter().any(|amounts| spec.path(&["resources", amounts]).is_some_and(|amounts| !amounts.is_empty()))
     };
@@ -119,12 +120,12 @@ fn never(pod: &Value, old: &Value, new: &Value) -> Option<&'static str> {
     (old.str_at(&["os", "name"]) == "windows").then_some("windows pods cannot be resized")
 }
 
-fn sidecar(container: &Value) -> bool {
+fn is_sidecar(container: &Value) -> bool {
     text(container, "restartPolicy") == "Always"
 }
 
 /// Checks that the list of containers is unchanged. Returns false if they cannot be compared further.
-fn same_containers(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) -> bool {
+fn validate_containers_unchanged(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     for field in ["containers", "initContainers"] {
         let (now, was, place) = (list(new, field), list(old, field), path.field(field));
@@ -143,7 +144,7 @@ fn same_containers(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<F
 }
 
 /// Amounts may change, but not be removed.
-fn removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+fn validate_none_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     for amounts in AMOUNTS {
         let now = new.path(&["resources", amounts]).unwrap_or(&NULL);
         let mut was = old.path(&["resources", amounts]).and_then(Value::as_map).into_iter().flat_map(|map| map.iter());
@@ -155,21 +156,21 @@ fn removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldErro
 }
 
 /// Whether two states of a container differ only in CPU and memory. The rule about the QoS class refuses new amounts.
-fn only_resizable(new: &Value, old: &Value) -> bool {
+fn differs_only_in_resizable(new: &Value, old: &Value) -> bool {
     let rest = |container: &Value| {
         let mut rest = container.clone();
-        put(&mut rest, "resources", None);
+        set_or_remove(&mut rest, "resources", None);
         rest
     };
     let other = |container: &Value, amounts: &str| {
         let mut amounts = container.path(&["resources", amounts]).cloned().unwrap_or_default();
         for name in RESIZABLE {
-            put(&mut amounts, name, None);
+            set_or_remove(&mut amounts, name, None);
         }
         if amounts.is_empty() { Value::Null } else { amounts }
     };
     let had = |amounts: &str| old.path(&["resources", amounts]).is_some();
-    same(&rest(new), &rest(old))
+    semantic_eq(&rest(new), &rest(old))
         && old.path(&["resources", "claims"]).is_none()
-        && AMOUNTS.iter().all(|amounts| !had(amounts) || same(&other(new, amounts), &other(old, amounts)))
+        && AMOUNTS.iter().all(|amounts| !had(amounts) || semantic_eq(&other(new, amounts), &other(old, amounts)))
 }

@@ -3,26 +3,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_pod::resources::{Quantities, together};
+use knarr_pod::resources::{Quantities, aggregate_containers};
 use knarr_schema::path::Path;
 use knarr_schema::rules::{Frame, NULL, Scope};
 use knarr_schema::{FieldError, Reason, formats};
 use knarr_value::{Quantity, Str, Value};
 use serde::Deserialize;
 
-const HUGE: &str = "hugepages-";
+const HUGE_PAGES_PREFIX: &str = "hugepages-";
 
 fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
 /// Whether a container may use more of it than it requests.
-pub fn overcommits(name: &str) -> bool {
-    is_native(name) && !name.starts_with(HUGE)
+pub fn allows_overcommit(name: &str) -> bool {
+    is_native(name) && !name.starts_with(HUGE_PAGES_PREFIX)
 }
 
 fn is_standard(name: &str) -> bool {
-    matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with(HUGE)
+    matches!(name, "cpu" | "memory" | "ephemeral-storage") || name.starts_with(HUGE_PAGES_PREFIX)
 }
 
 /// Whether the name is one of a quota's built-in object counts.
@@ -48,7 +48,7 @@ pub fn is_standard_quota(name: &str) -> bool {
     of_containers(name)
         || asked.or(name.strip_prefix("limits.")).is_some_and(of_containers)
         || name == "requests.storage"
-        || asked.unwrap_or(name).starts_with(HUGE)
+        || asked.unwrap_or(name).starts_with(HUGE_PAGES_PREFIX)
         || is_object_count(name)
 }
 
@@ -69,7 +69,7 @@ fn quantity(value: &Value) -> Option<Quantity> {
 }
 
 /// The amount of one resource: not negative, and whole for countable ones.
-pub fn amount(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
+pub fn validate_amount(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
     let Some(quantity) = quantity(value) else { return };
     if quantity.is_negative() {
         errors.push(FieldError::invalid(path.clone(), quantity.canonical(), "must be greater than or equal to 0"));
@@ -80,7 +80,7 @@ pub fn amount(name: &str, value: &Value, path: String, errors: &mut Vec<FieldErr
 }
 
 /// The name of any resource; returns whether it is valid.
-pub fn base_name(name: &str, path: &str, errors: &mut Vec<FieldError>) -> bool {
+pub fn validate_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     for message in formats::qualified_name(name) {
         errors.push(FieldError::invalid(path, name, message));
@@ -95,8 +95,8 @@ pub fn base_name(name: &str, path: &str, errors: &mut Vec<FieldError>) -> bool {
 }
 
 /// The name of a resource that containers request.
-pub fn container_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
-    base_name(name, path, errors);
+pub fn validate_container_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
+    validate_resource_name(name, path, errors);
     if !name.contains('/') {
         if !is_standard(name) {
             errors.push(FieldError::invalid(path, name, "must be a standard resource for containers"));
@@ -106,31 +106,35 @@ pub fn container_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn pod_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
-    if base_name(name, path, errors) && !matches!(name, "cpu" | "memory") && !name.starts_with(HUGE) {
+fn validate_pod_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
+    if validate_resource_name(name, path, errors)
+        && !matches!(name, "cpu" | "memory")
+        && !name.starts_with(HUGE_PAGES_PREFIX)
+    {
         errors.push(FieldError::not_supported(path, name, &["cpu", "hugepages-", "memory"]));
     }
 }
 
 /// Validates a standalone ResourceList, such as a node's capacity. As in Kubernetes, error paths include its keys.
-pub fn amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, value) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
-        amount(name, value, scope.path.child(name), errors);
+        validate_amount(name, value, scope.path.child(name), errors);
     }
 }
 
 /// Options of the rule for ResourceRequirements.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Of {
+pub struct RequirementsOptions {
     /// The requirements belong to the pod rather than a container.
     #[serde(default)]
     pod: bool,
 }
 
-fn huge(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
+fn validate_huge_pages(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
     let Some(amount) = quantity(value) else { return };
-    let size = name.strip_prefix(HUGE).and_then(|size| Quantity::parse(size).ok()).filter(Quantity::is_integer);
+    let size =
+        name.strip_prefix(HUGE_PAGES_PREFIX).and_then(|size| Quantity::parse(size).ok()).filter(Quantity::is_integer);
     let (size, total) = (size.map_or(0, |size| size.as_bytes_ceil()), amount.as_bytes_ceil());
     if size <= 0 || total % size != 0 {
         let text = amount.canonical();
@@ -142,8 +146,8 @@ fn huge(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
     }
 }
 
-pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    let check_name = if of.pod { pod_name } else { container_name };
+pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    let check_name = if of.pod { validate_pod_resource_name } else { validate_container_resource_name };
     let (limits, requests) = (scope.get("limits"), scope.get("requests"));
     let (limit_path, request_path) = (scope.path.field("limits"), scope.path.field("requests"));
     let (mut plain, mut huge_pages) = (false, false);
@@ -156,10 +160,10 @@ pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
         let path = list.key(name).text();
         check_name(name, &path, errors);
-        amount(name, value, path.clone(), errors);
-        if name.starts_with(HUGE) {
+        validate_amount(name, value, path.clone(), errors);
+        if name.starts_with(HUGE_PAGES_PREFIX) {
             huge_pages = true;
-            huge(name, value, path, errors);
+            validate_huge_pages(name, value, path, errors);
         }
     };
     for (name, value) in limits.as_map().into_iter().flat_map(|map| map.iter()) {
@@ -170,7 +174,7 @@ pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let Some(request) = quantity(value) else { continue };
         match limits.get(name).and_then(quantity) {
             Some(limit) => {
-                let words = match (overcommits(name), request.cmp(&limit)) {
+                let words = match (allows_overcommit(name), request.cmp(&limit)) {
                     (false, order) if order.is_ne() => "must be equal to",
                     (true, order) if order.is_gt() => "must be less than or equal to",
                     _ => continue,
@@ -178,7 +182,7 @@ pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
                 let detail = format!("{words} {name} limit of {}", limit.canonical());
                 errors.push(FieldError::invalid(request_path.text(), request.canonical(), detail));
             }
-            None if !overcommits(name) => {
+            None if !allows_overcommit(name) => {
                 let detail = "Limit must be set for non overcommitable resources";
                 errors.push(FieldError::required(limit_path.text(), detail));
             }
@@ -188,16 +192,16 @@ pub fn requirements(of: &Of, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if huge_pages && !plain {
         errors.push(FieldError::forbidden(scope.path.text(), "HugePages require cpu or memory"));
     }
-    claims(if of.pod { Some(scope.frame) } else { scope.frame.parent }, scope, errors);
+    validate_claims(if of.pod { Some(scope.frame) } else { scope.frame.parent }, scope, errors);
 }
 
 /// Checks the limits of something that is not a container but has the same fields.
 pub fn check_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    requirements(&Of { pod: false }, scope, errors);
+    validate_requirements(&RequirementsOptions { pod: false }, scope, errors);
 }
 
 /// The claims of a container must be claims of its pod.
-fn claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.get("claims").as_list().unwrap_or(&[]);
     if list.is_empty() {
         return;
@@ -229,7 +233,10 @@ fn claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldErr
         } else if !request.is_empty() {
             with_request.insert(name);
         }
-        if spec.and_then(|spec| spec.named(&["resourceClaims"], name)).is_none_or(|claim| claim.get("name").is_none()) {
+        if spec
+            .and_then(|spec| spec.find_by_name(&["resourceClaims"], name))
+            .is_none_or(|claim| claim.get("name").is_none())
+        {
             let mut detail = String::from("must be one of the names in pod.spec.resourceClaims");
             match shown.is_empty() {
                 true => detail.push_str(" which is empty"),
@@ -245,18 +252,20 @@ fn claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldErr
 }
 
 /// Checks a pod's `overhead`, which is validated like the limits of a container.
-pub fn overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let limits = knarr_value::value!({"limits": (scope.value.clone())});
     check_limits(&Scope { value: &limits, old: None, ..*scope }, errors);
 }
 
 /// Checks the resources of a pod: its containers must fit into them. `$` is the PodSpec.
-pub fn within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.frame.value;
     let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(quantity);
     for which in ["requests", "limits"] {
         // The sum of limits may exceed the pod's, unless the resource cannot be shared.
-        let sums = sum_of(spec, which).into_iter().filter(|(name, _)| which == "requests" || name.starts_with(HUGE));
+        let sums = sum_of(spec, which)
+            .into_iter()
+            .filter(|(name, _)| which == "requests" || name.starts_with(HUGE_PAGES_PREFIX));
         for (name, sum) in sums {
             let Some(total) = of_pod(which, &name).filter(|total| sum > *total) else { continue };
             let detail = format!("must be greater than or equal to aggregate container {which} of {}", sum.canonical());
@@ -282,5 +291,5 @@ pub fn sum_of(spec: &Value, which: &str) -> BTreeMap<Str, Quantity> {
     let of = |container: &Value| {
         Quantities(knarr_pod::resources::amounts(container, which).map(|(name, one)| (name.into(), one)).collect())
     };
-    together(spec, of).0
+    aggregate_containers(spec, of).0
 }

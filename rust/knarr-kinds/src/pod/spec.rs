@@ -11,7 +11,7 @@ use crate::text;
 /// The maximum length of all search paths, separated by spaces, in bytes.
 const SEARCH_LIST_MAX: usize = 2048;
 
-pub fn searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_dns_searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let length: usize = list.iter().map(|s| s.as_str().map_or(0, str::len) + 1).sum();
     if length > SEARCH_LIST_MAX + 1 {
@@ -32,7 +32,7 @@ pub fn searches(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates a gate's name. Errors are reported on the gate itself.
-pub fn gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.text("name");
     for message in formats::qualified_name(name) {
         errors.push(FieldError::invalid(scope.path.text(), name, message));
@@ -40,7 +40,7 @@ pub fn gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Only one constraint per key and action.
-pub fn spread_repeated(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_spread_unique(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let key = |c: &Value| (text(c, "topologyKey").to_string(), text(c, "whenUnsatisfiable").to_string());
     let last: BTreeMap<_, usize> = list.iter().map(key).zip(0..).collect();
@@ -55,7 +55,7 @@ pub fn spread_repeated(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates the namespaces of an affinity term. Errors are reported on the sibling path `namespace`.
-pub fn affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for name in scope.value.as_list().unwrap_or(&[]) {
         let name = name.as_str().unwrap_or("");
         for message in formats::dns1123_label(name) {
@@ -65,20 +65,20 @@ pub fn affinity_namespaces(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-pub fn toleration_operator(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_toleration_operator(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let operator = scope.value.as_str().unwrap_or("");
     let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
     errors.push(FieldError::invalid(scope.path.text(), operator, detail));
 }
 
-pub fn toleration_effect(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_toleration_effect(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let effect = scope.value.as_str().unwrap_or("");
     let detail = "effect must be 'NoExecute' when `tolerationSeconds` is set";
     errors.push(FieldError::invalid(scope.path.text(), effect, detail));
 }
 
 /// Validates a toleration's value. Errors are reported on its operator.
-pub fn toleration_value(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_toleration_value(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let value = scope.text("value");
     let detail = match scope.text("operator") {
         "" | "Equal" => formats::label_value(value).join(";"),
@@ -91,7 +91,7 @@ pub fn toleration_value(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The image of a pod must not begin or end with a space; in a template it may.
-pub fn trimmed(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_image_trimmed(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let image = scope.value.as_str().unwrap_or("");
     if image.trim() != image {
         let detail = "must not have leading or trailing whitespace";
@@ -100,7 +100,7 @@ pub fn trimmed(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a spread constraint: minDomains is only allowed if unsatisfied constraints prevent scheduling.
-pub fn min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(domains) = scope.get("minDomains").as_i64() else { return };
     let path = scope.path.child("minDomains");
     if domains <= 0 {
@@ -114,7 +114,7 @@ pub fn min_domains(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Validates `os.name`. Errors are reported on `os`.
-pub fn os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.text("name") {
         "linux" | "windows" => {}
         "" => errors.push(FieldError::required(scope.path.child("name"), "")),
@@ -124,14 +124,15 @@ pub fn os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks the name of a sysctl: it must not belong to a namespace that the pod shares with the host. `$$` is the
 /// PodSpec.
-pub fn host_sysctls(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    const OF_IPC: [&str; 10] =
+pub fn validate_host_sysctls(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    const IPC_SYSCTLS: [&str; 10] =
         ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];
     let given = scope.value.as_str().unwrap_or("");
     let name = given.replace('/', ".");
     let field = if name.starts_with("net.") {
         "hostNetwork"
-    } else if name.starts_with("fs.mqueue.") || name.strip_prefix("kernel.").is_some_and(|rest| OF_IPC.contains(&rest))
+    } else if name.starts_with("fs.mqueue.")
+        || name.strip_prefix("kernel.").is_some_and(|rest| IPC_SYSCTLS.contains(&rest))
     {
         "hostIPC"
     } else {

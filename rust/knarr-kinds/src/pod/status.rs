@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use knarr_schema::prepare::put;
+use knarr_schema::prepare::set_or_remove;
 use knarr_schema::rules::NULL;
 use knarr_value::{Map, Value, value};
 
@@ -10,7 +10,7 @@ use crate::{list, text};
 
 /// A new pod is Pending and has its QoS class. With scheduling gates, it also has the condition that it is not
 /// scheduled.
-pub fn new(pod: &mut Value, _old: Option<&Value>) {
+pub fn initialize(pod: &mut Value, _old: Option<&Value>) {
     let mut status = Map::new();
     status.insert("phase", "Pending");
     let gated = pod.path(&["spec", "schedulingGates"]).and_then(Value::as_list).is_some_and(|gates| !gates.is_empty());
@@ -31,13 +31,13 @@ pub fn new(pod: &mut Value, _old: Option<&Value>) {
 }
 
 /// On a status update, a missing QoS class is kept.
-pub fn update(pod: &mut Value, old: Option<&Value>) {
+pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     let class = old.map_or("", |old| old.str_at(&["status", "qosClass"])).to_string();
     let missing = pod.str_at(&["status", "qosClass"]).is_empty();
     if missing && !class.is_empty() {
-        put(pod, &["status".into(), "qosClass".into()], Value::from(class));
+        set_or_remove(pod, &["status".into(), "qosClass".into()], Value::from(class));
     }
-    addresses(pod);
+    sync_pod_ips(pod);
     if let Some(status) = pod.get_mut("status") {
         super::feature_gates::drop_status_fields(status);
         keep_generations(status, old.and_then(|old| old.get("status")).unwrap_or(&NULL));
@@ -66,13 +66,13 @@ fn keep_generations(status: &mut Value, old: &Value) {
 
 /// Synchronizes podIP and podIPs: if they differ, podIP is used; if only one is set, the other is derived (core v1's
 /// conversions).
-fn addresses(pod: &mut Value) {
+fn sync_pod_ips(pod: &mut Value) {
     let one = pod.str_at(&["status", "podIP"]).to_string();
     let listed = pod.path(&["status", "podIPs"]).and_then(Value::as_list);
     let first = listed.and_then(<[_]>::first).map_or("", |first| first.str_at(&["ip"])).to_string();
     if one.is_empty() && !first.is_empty() {
-        put(pod, &["status".into(), "podIP".into()], Value::from(first));
+        set_or_remove(pod, &["status".into(), "podIP".into()], Value::from(first));
     } else if !one.is_empty() && one != first {
-        put(pod, &["status".into(), "podIPs".into()], value!([{"ip": (one)}]));
+        set_or_remove(pod, &["status".into(), "podIPs".into()], value!([{"ip": (one)}]));
     }
 }

@@ -6,10 +6,10 @@ use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
-use crate::{by_field, list, text};
+use crate::{index_by_field, list, text};
 
 /// Checks the pod on an update of `status`.
-pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     let path = scope.path.field("status");
     let (now, was) = (scope.get("status"), old.get("status").unwrap_or(&NULL));
@@ -27,15 +27,15 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if text(now, "qosClass") != text(was, "qosClass") {
         errors.push(FieldError::invalid(path.child("qosClass"), text(now, "qosClass"), "field is immutable"));
     }
-    let mut containers = by_field(list(spec, "initContainers"), "name");
-    containers.extend(by_field(list(spec, "containers"), "name"));
+    let mut containers = index_by_field(list(spec, "initContainers"), "name");
+    containers.extend(index_by_field(list(spec, "containers"), "name"));
     for (field, kind) in [
         ("containerStatuses", Kind::Main),
         ("initContainerStatuses", Kind::Init),
         ("ephemeralContainerStatuses", Kind::Ephemeral),
     ] {
         let place = path.field(field);
-        let current = by_field(list(now, field), "name");
+        let current = index_by_field(list(now, field), "name");
         for (index, was) in list(was, field).iter().enumerate() {
             let Some(ended) = was.path(&["state", "terminated"]) else { continue };
             let code = ended.get("exitCode").and_then(Value::as_i64).unwrap_or(0);
@@ -48,15 +48,16 @@ pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             }
         }
     }
-    claim_statuses(now, was, spec, &path, errors);
-    addresses(now, "podIPs", "podIP", &path, errors);
-    addresses(now, "hostIPs", "hostIP", &path, errors);
+    validate_claim_statuses(now, was, spec, &path, errors);
+    validate_addresses(now, "podIPs", "podIP", &path, errors);
+    validate_addresses(now, "hostIPs", "hostIP", &path, errors);
 }
 
 /// A pod's node may read the claims in its status, so a new entry must belong to a claim in the spec.
-fn claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: &str = "resourceClaimStatuses";
-    let (declared, stored) = (by_field(list(spec, "resourceClaims"), "name"), by_field(list(was, FIELD), "name"));
+    let (declared, stored) =
+        (index_by_field(list(spec, "resourceClaims"), "name"), index_by_field(list(was, FIELD), "name"));
     for (index, status) in list(now, FIELD).iter().enumerate() {
         let name = text(status, "name");
         if !declared.contains_key(name) && stored.get(name) != Some(&status) {
@@ -89,7 +90,7 @@ fn may_restart(spec: &Value, container: Option<&Value>, code: i64, kind: Kind) -
 }
 
 /// Checks that there is at most one address per family, and that the first equals the field `single`.
-fn addresses(status: &Value, list_field: &str, single: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_addresses(status: &Value, list_field: &str, single: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let ips: Vec<&str> = list(status, list_field).iter().map(|ip| text(ip, "ip")).collect();
     let place = path.field(list_field);
     if ips.first().is_some_and(|first| *first != text(status, single)) {

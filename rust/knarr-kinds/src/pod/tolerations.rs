@@ -1,7 +1,7 @@
 //! DefaultTolerationSeconds: a pod stays 300 s on a node that is not ready or unreachable, unless it has its own
 //! tolerations.
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Plugin, Reads, push};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads, append_at};
 use knarr_value::{Map, Value};
 use serde::Deserialize;
 
@@ -19,7 +19,7 @@ fn default_seconds() -> i64 {
 }
 
 impl Plugin for DefaultTolerationSeconds {
-    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, _: Reads<'_>) -> Result<(), Denied> {
+    fn mutate(&self, request: &AdmissionRequest<'_>, pod: &mut Value, _: Reads<'_>) -> Result<(), Denial> {
         if !request.subresource.is_empty() || request.operation == Operation::Delete {
             return Ok(());
         }
@@ -42,7 +42,7 @@ impl Plugin for DefaultTolerationSeconds {
             toleration.insert("operator", "Exists");
             toleration.insert("effect", "NoExecute");
             toleration.insert("tolerationSeconds", seconds);
-            push(pod, &["spec"], "tolerations", Value::Map(toleration));
+            append_at(pod, &["spec"], "tolerations", Value::Map(toleration));
         }
         Ok(())
     }

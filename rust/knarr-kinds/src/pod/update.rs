@@ -4,39 +4,39 @@
 use std::collections::BTreeSet;
 
 use knarr_schema::FieldError;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_value::{Str, Value};
 
 use crate::list;
 
-const UPDATABLE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
+const UPDATABLE_FIELDS_MESSAGE: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 
 /// Validates an update of `spec`.
-pub fn run(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value, scope.old.unwrap_or(&NULL));
     for field in ["containers", "initContainers"] {
-        if !images(scope, field, list(new, field), list(old, field), errors) {
+        if !validate_images(scope, field, list(new, field), list(old, field), errors) {
             return;
         }
     }
-    if !deadline(scope, new, old, errors) {
+    if !validate_deadline(scope, new, old, errors) {
         return;
     }
-    tolerations(scope, new, old, errors);
-    gates(scope, new, old, errors);
-    if same(new, old) {
+    validate_tolerations(scope, new, old, errors);
+    validate_gates(scope, new, old, errors);
+    if semantic_eq(new, old) {
         return;
     }
-    let munged = munge(new, old, scope, errors);
-    if !same(&munged, old) {
-        let detail = format!("{UPDATABLE}\n{}", diff(old, &munged));
+    let munged = revert_allowed_changes(new, old, scope, errors);
+    if !semantic_eq(&munged, old) {
+        let detail = format!("{UPDATABLE_FIELDS_MESSAGE}\n{}", diff(old, &munged));
         errors.push(FieldError::forbidden(scope.path.text(), detail));
     }
 }
 
 /// Validates changed images. Returns false if the specs cannot be compared further.
-fn images(scope: &Scope<'_>, field: &str, new: &[Value], old: &[Value], errors: &mut Vec<FieldError>) -> bool {
+fn validate_images(scope: &Scope<'_>, field: &str, new: &[Value], old: &[Value], errors: &mut Vec<FieldError>) -> bool {
     let path = scope.path.field(field);
     if new.len() != old.len() {
         errors.push(FieldError::forbidden(path.text(), "pod updates may not add or remove containers"));
@@ -56,7 +56,7 @@ fn images(scope: &Scope<'_>, field: &str, new: &[Value], old: &[Value], errors: 
     true
 }
 
-fn deadline(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) -> bool {
+fn validate_deadline(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) -> bool {
     const FIELD: &str = "activeDeadlineSeconds";
     let seconds = |spec: &Value| spec.get(FIELD).and_then(Value::as_i64);
     let detail = match (seconds(new), seconds(old)) {
@@ -75,7 +75,7 @@ fn deadline(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldE
 }
 
 /// Existing tolerations must stay; only their `tolerationSeconds` may change.
-fn tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+fn validate_tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     let comparable = |one: &Value| ["key", "operator", "value", "effect"].map(|field| one.str_at(&[field]).to_owned());
     let now: BTreeSet<_> = list(new, "tolerations").iter().map(comparable).collect();
     for was in list(old, "tolerations") {
@@ -87,8 +87,8 @@ fn tolerations(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<Fie
     }
 }
 
-fn gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
-    let known = crate::by_field(list(old, "schedulingGates"), "name");
+fn validate_gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
+    let known = crate::index_by_field(list(old, "schedulingGates"), "name");
     for (index, gate) in list(new, "schedulingGates").iter().enumerate() {
         if !known.contains_key(gate.str_at(&["name"])) {
             let path = scope.path.field("schedulingGates").index(index).child("name");
@@ -100,33 +100,33 @@ fn gates(scope: &Scope<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldErro
 }
 
 /// The new spec with all allowed changes reverted, so that every remaining difference is forbidden.
-fn munge(new: &Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) -> Value {
+fn revert_allowed_changes(new: &Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) -> Value {
     let mut out = new.clone();
     for field in ["containers", "initContainers"] {
         let olds = list(old, field);
         let containers = out.get_mut(field).and_then(Value::as_list_mut);
         for (container, was) in containers.into_iter().flatten().zip(olds) {
-            put(container, "image", was.get("image"));
+            set_or_remove(container, "image", was.get("image"));
         }
     }
     for field in ["activeDeadlineSeconds", "tolerations", "schedulingGates"] {
-        put(&mut out, field, old.get(field));
+        set_or_remove(&mut out, field, old.get(field));
     }
     let grace = |spec: &Value| spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
     if grace(old).is_some_and(|was| was < 0) && grace(new) == Some(1) {
-        put(&mut out, "terminationGracePeriodSeconds", old.get("terminationGracePeriodSeconds"));
+        set_or_remove(&mut out, "terminationGracePeriodSeconds", old.get("terminationGracePeriodSeconds"));
     }
     if !list(old, "schedulingGates").is_empty() {
-        gated_selector(&mut out, old, scope, errors);
-        gated_affinity(&mut out, old, scope, errors);
+        validate_gated_selector(&mut out, old, scope, errors);
+        validate_gated_affinity(&mut out, old, scope, errors);
     }
     out
 }
 
 /// The node selector of a gated pod may be extended.
-fn gated_selector(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_gated_selector(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (now, was) = (out.get("nodeSelector").unwrap_or(&NULL), old.get("nodeSelector").unwrap_or(&NULL));
-    if same(now, was) {
+    if semantic_eq(now, was) {
         return;
     }
     let kept = was.as_map().is_none_or(|was| was.iter().all(|(key, value)| now.get(key) == Some(value)));
@@ -134,11 +134,11 @@ fn gated_selector(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut 
         let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
         errors.push(FieldError::invalid(scope.path.child("nodeSelector"), now.clone(), detail));
     }
-    put(out, "nodeSelector", old.get("nodeSelector"));
+    set_or_remove(out, "nodeSelector", old.get("nodeSelector"));
 }
 
 /// The node affinity of a gated pod may change, as long as it allows no more nodes than before.
-fn gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const TERMS: [&str; 4] =
         ["affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms"];
     let stored = old.path(&TERMS[..2]);
@@ -162,7 +162,7 @@ fn gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut 
         None => drop(out.remove_path(&TERMS[..2])),
     }
     if old.get("affinity").is_none() && out.get("affinity").is_some_and(Value::is_empty) {
-        put(out, "affinity", None);
+        set_or_remove(out, "affinity", None);
     }
 }
 
@@ -173,7 +173,7 @@ fn narrows(new: &Value, old: &Value) -> bool {
     lists.iter().all(|(new, old)| new.starts_with(old) && (!was_empty || new.is_empty()))
 }
 
-pub fn put(value: &mut Value, field: &str, new: Option<&Value>) {
+pub fn set_or_remove(value: &mut Value, field: &str, new: Option<&Value>) {
     let Some(map) = value.as_map_mut() else { return };
     match new {
         Some(new) => {
@@ -198,7 +198,7 @@ pub fn diff(old: &Value, new: &Value) -> String {
     }
     for field in fields {
         let (was, is) = (old.get(field).unwrap_or(&NULL), new.get(field).unwrap_or(&NULL));
-        if same(was, is) {
+        if semantic_eq(was, is) {
             continue;
         }
         for (sign, value) in [('-', was), ('+', is)] {

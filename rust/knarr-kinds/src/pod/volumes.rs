@@ -8,10 +8,10 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
-use super::references::{self, Use};
-use crate::{by_field, list, text};
+use super::references::{self, ReferenceOptions};
+use crate::{index_by_field, list, text};
 
-fn messages(format: &str, value: &str, path: String, errors: &mut Vec<FieldError>) {
+fn validate_format(format: &str, value: &str, path: String, errors: &mut Vec<FieldError>) {
     for message in formats::by_name(format).map(|f| f(value)).unwrap_or_default() {
         errors.push(FieldError::invalid(path.clone(), value, message));
     }
@@ -20,14 +20,14 @@ fn messages(format: &str, value: &str, path: String, errors: &mut Vec<FieldError
 /// The volumes that the mounts or devices name.
 fn named_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
     let names = scope.value.as_list().unwrap_or(&[]).iter().map(|mount| text(mount, "name"));
-    names.filter_map(|name| Some((name, scope.frame.parent?.named(&["volumes"], name)?))).collect()
+    names.filter_map(|name| Some((name, scope.frame.parent?.find_by_name(&["volumes"], name)?))).collect()
 }
 
-pub fn mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let volumes = named_volumes(scope);
     let container = scope.frame.value;
     let devices = list(container, "volumeDevices");
-    let (device_names, device_paths) = (by_field(devices, "name"), by_field(devices, "devicePath"));
+    let (device_names, device_paths) = (index_by_field(devices, "name"), index_by_field(devices, "devicePath"));
     let mut paths = BTreeSet::new();
     for (index, mount) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let place = scope.path.index(index);
@@ -54,23 +54,23 @@ pub fn mounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let (sub, expression) = (text(mount, "subPath"), text(mount, "subPathExpr"));
         if !sub.is_empty() {
             // Kubernetes' errors name the list, not the mount.
-            messages("localDescendingPath", sub, scope.path.child("subPath"), errors);
+            validate_format("localDescendingPath", sub, scope.path.child("subPath"), errors);
         }
         if !expression.is_empty() {
             if !sub.is_empty() {
                 let detail = "subPathExpr and subPath are mutually exclusive";
                 errors.push(FieldError::invalid(place.child("subPathExpr"), expression, detail));
             }
-            messages("localDescendingPath", expression, scope.path.child("subPathExpr"), errors);
+            validate_format("localDescendingPath", expression, scope.path.child("subPathExpr"), errors);
         }
         if let Some(mode) = mount.get("mountPropagation").and_then(Value::as_str) {
-            propagation(mode, container, &scope.path.field("mountPropagation"), errors);
+            validate_propagation(mode, container, &scope.path.field("mountPropagation"), errors);
         }
-        recursive_read_only(mount, &scope.path.field("recursiveReadOnly"), errors);
+        validate_recursive_read_only(mount, &scope.path.field("recursiveReadOnly"), errors);
     }
 }
 
-fn propagation(mode: &str, container: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_propagation(mode: &str, container: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let modes = ["Bidirectional", "HostToContainer", "None"];
     if !modes.contains(&mode) {
         errors.push(FieldError::not_supported(path.text(), mode, &modes));
@@ -82,7 +82,7 @@ fn propagation(mode: &str, container: &Value, path: &Path<'_>, errors: &mut Vec<
     }
 }
 
-fn recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mode = match mount.get("recursiveReadOnly").and_then(Value::as_str) {
         None | Some("Disabled") => return,
         Some(mode) => mode,
@@ -100,10 +100,10 @@ fn recursive_read_only(mount: &Value, path: &Path<'_>, errors: &mut Vec<FieldErr
     }
 }
 
-pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let volumes = named_volumes(scope);
     let mounts = list(scope.frame.value, "volumeMounts");
-    let (mount_names, mount_paths) = (by_field(mounts, "name"), by_field(mounts, "mountPath"));
+    let (mount_names, mount_paths) = (index_by_field(mounts, "name"), index_by_field(mounts, "mountPath"));
     let (mut names, mut paths) = (BTreeSet::new(), BTreeSet::new());
     for (index, device) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
         let place = scope.path.index(index);
@@ -144,18 +144,22 @@ pub fn devices(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks a downward API volume or projection: each file has a path and exactly one source. Errors name the volume's
 /// source, not the file.
-pub fn downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for file in list(scope.value, "items") {
         let here = Scope { value: file, old: None, ..*scope };
         let path = text(file, "path");
         if path.is_empty() {
             errors.push(FieldError::required(scope.path.child("path"), ""));
         }
-        messages("nonReservedPath", path, scope.path.child("path"), errors);
+        validate_format("nonReservedPath", path, scope.path.child("path"), errors);
         match (file.get("fieldRef"), file.get("resourceFieldRef")) {
             (Some(field), resource) => {
                 let place = scope.path.field("fieldRef");
-                references::field(&Use { volume: true }, &Scope { value: field, path: &place, ..here }, errors);
+                references::validate_field_ref(
+                    &ReferenceOptions { volume: true },
+                    &Scope { value: field, path: &place, ..here },
+                    errors,
+                );
                 if resource.is_some() {
                     let detail = "fieldRef and resourceFieldRef can not be specified simultaneously";
                     errors.push(FieldError::invalid(scope.path.text(), "resource", detail));
@@ -163,7 +167,11 @@ pub fn downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             }
             (None, Some(resource)) => {
                 let place = scope.path.field("resourceFieldRef");
-                references::resource(&Use { volume: true }, &Scope { value: resource, path: &place, ..here }, errors);
+                references::validate_resource_field_ref(
+                    &ReferenceOptions { volume: true },
+                    &Scope { value: resource, path: &place, ..here },
+                    errors,
+                );
             }
             (None, None) => {
                 let detail = "one of fieldRef and resourceFieldRef is required";
@@ -178,7 +186,7 @@ pub fn downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// Checks a projected volume: no two sources may write the same path, and a token must have one.
-pub fn projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for source in list(scope.value, "sources") {
         for field in ["secret", "configMap", "downwardAPI"] {
@@ -196,7 +204,7 @@ pub fn projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             if path.is_empty() {
                 errors.push(FieldError::required(scope.path.child("path"), ""));
             }
-            messages("nonReservedPath", path, scope.path.child("path"), errors);
+            validate_format("nonReservedPath", path, scope.path.child("path"), errors);
         }
         if let Some(bundle) = source.get("clusterTrustBundle") {
             let path = text(bundle, "path");
@@ -209,7 +217,7 @@ pub fn projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 
 /// Checks a Pod: the claim of an ephemeral volume is called `POD-VOLUME`. That must be a valid name, and no other
 /// volume may use it.
-pub fn ephemeral_claim_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_ephemeral_claim_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (pod, volumes) = (scope.value.str_at(&["metadata", "name"]), list(scope.get("spec"), "volumes"));
     let claim_of = |volume: &Value| volume.get("ephemeral").map(|_| format!("{pod}-{}", text(volume, "name")));
     let claims: BTreeSet<String> = volumes.iter().filter_map(claim_of).collect();

@@ -15,7 +15,7 @@ use super::profiles::{self, SECCOMP_CONTAINER, SECCOMP_POD};
 use crate::{addresses, claim, list, text};
 
 /// Node labels that have been replaced by others.
-const NODE_LABELS: &[(&str, &str)] = &[
+const DEPRECATED_NODE_LABELS: &[(&str, &str)] = &[
     ("beta.kubernetes.io/arch", "deprecated since v1.14; use \"kubernetes.io/arch\" instead"),
     ("beta.kubernetes.io/os", "deprecated since v1.14; use \"kubernetes.io/os\" instead"),
     (
@@ -29,7 +29,7 @@ const NODE_LABELS: &[(&str, &str)] = &[
     ("node-role.kubernetes.io/master", "use \"node-role.kubernetes.io/control-plane\" instead"),
 ];
 
-const ANNOTATIONS: &[(&str, &str)] = &[
+const DEPRECATED_ANNOTATIONS: &[(&str, &str)] = &[
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
         "non-functional in v1.16+; use the \"priorityClassName\" field instead",
@@ -41,7 +41,7 @@ const ANNOTATIONS: &[(&str, &str)] = &[
 const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 
 /// Field, its name in Kubernetes' warning, text.
-const VOLUMES: &[(&str, &str, &str)] = &[
+const DEPRECATED_VOLUMES: &[(&str, &str, &str)] = &[
     ("photonPersistentDisk", "photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
     ("scaleIO", "scaleIO", "deprecated in v1.16, non-functional in v1.22+"),
@@ -56,10 +56,10 @@ const VOLUMES: &[(&str, &str, &str)] = &[
 /// Resources that are counted in whole bytes.
 const WHOLE_BYTES: [&str; 2] = ["memory", "ephemeral-storage"];
 
-type Lines = Vec<FieldError>;
+type Warnings = Vec<FieldError>;
 
 /// Adds the warning `path: words`.
-fn say(path: String, words: impl Into<String>, lines: &mut Lines) {
+fn warn(path: String, words: impl Into<String>, lines: &mut Warnings) {
     lines.push(FieldError::invalid(path, Value::Null, words));
 }
 
@@ -69,18 +69,18 @@ fn has(value: &Value, field: &str) -> bool {
 
 /// Kubernetes' text about a deprecated node label.
 pub fn deprecated_label(key: &str) -> Option<&'static str> {
-    NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, words)| *words)
+    DEPRECATED_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, words)| *words)
 }
 
 /// Options of the warning about names: what the name is used for.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Becomes {
+pub struct NameOptions {
     becomes: String,
 }
 
 /// Warns about a name that is unsuitable as part of a hostname.
-pub fn name(given: &Becomes, scope: &Scope<'_>, lines: &mut Lines) {
+pub fn warn_about_name(given: &NameOptions, scope: &Scope<'_>, lines: &mut Warnings) {
     let wrong = formats::dns1123_label(text(scope.get("metadata"), "name"));
     if !wrong.is_empty() {
         let words = format!(
@@ -88,58 +88,59 @@ pub fn name(given: &Becomes, scope: &Scope<'_>, lines: &mut Lines) {
             given.becomes,
             wrong.join(" ")
         );
-        say("metadata.name".to_owned(), words, lines);
+        warn("metadata.name".to_owned(), words, lines);
     }
 }
 
 /// Collects the warnings of a Pod or a PodTemplateSpec.
-pub fn run(scope: &Scope<'_>, lines: &mut Lines) {
+pub fn collect(scope: &Scope<'_>, lines: &mut Warnings) {
     let (spec, spec_path) = (scope.get("spec"), scope.path.field("spec"));
-    node_selection(spec, &spec_path, lines);
+    warn_about_node_selection(spec, &spec_path, lines);
     let annotations = scope.get("metadata").get("annotations").unwrap_or(&NULL);
     let metadata = scope.path.field("metadata");
     let annotations_path = metadata.field("annotations");
-    for (key, words) in ANNOTATIONS.iter().filter(|(key, _)| annotations.get(key).is_some()) {
-        say(annotations_path.key(key).text(), *words, lines);
+    for (key, words) in DEPRECATED_ANNOTATIONS.iter().filter(|(key, _)| annotations.get(key).is_some()) {
+        warn(annotations_path.key(key).text(), *words, lines);
     }
-    volumes(spec, &spec_path, lines);
-    repeated(spec, &spec_path, ("hostAliases", "ip"), lines);
-    repeated(spec, &spec_path, ("imagePullSecrets", "name"), lines);
+    warn_about_volumes(spec, &spec_path, lines);
+    warn_about_duplicates(spec, &spec_path, ("hostAliases", "ip"), lines);
+    warn_about_duplicates(spec, &spec_path, ("imagePullSecrets", "name"), lines);
     let secrets = spec_path.field("imagePullSecrets");
     for (index, _) in
         list(spec, "imagePullSecrets").iter().enumerate().filter(|(_, item)| text(item, "name").is_empty())
     {
-        say(secrets.index(index).child("name"), "invalid empty name \"\"", lines);
+        warn(secrets.index(index).child("name"), "invalid empty name \"\"", lines);
     }
     for name in WHOLE_BYTES {
-        fractional(spec.get("overhead").unwrap_or(&NULL), name, &spec_path.field("overhead"), lines);
+        warn_about_fractional_bytes(spec.get("overhead").unwrap_or(&NULL), name, &spec_path.field("overhead"), lines);
     }
     if annotations.get(SECCOMP_POD).is_some() && !has_profile(spec) {
-        say(annotations_path.key(SECCOMP_POD).text(), SECCOMP, lines);
+        warn(annotations_path.key(SECCOMP_POD).text(), SECCOMP, lines);
     }
     each_container(spec, &spec_path, &mut |container, path| {
         let key = format!("{SECCOMP_CONTAINER}{}", text(container, "name"));
         if annotations.get(&key).is_some() && !has_profile(container) {
-            say(annotations_path.key(&key).text(), SECCOMP, lines);
+            warn(annotations_path.key(&key).text(), SECCOMP, lines);
         }
         // A pod gets the field from the annotation. In a template, the field was given deliberately.
-        let given = scope.value.get("status").is_none() && profiles::of(container, profiles::APPARMOR_FIELD).is_some();
+        let given =
+            scope.value.get("status").is_none() && profiles::find(container, profiles::APPARMOR_FIELD).is_some();
         if let Some((key, _)) = profiles::own_apparmor_annotation(annotations, spec, container).filter(|_| !given) {
             let words = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-            say(annotations_path.key(&key).text(), words, lines);
+            warn(annotations_path.key(&key).text(), words, lines);
         }
         let (resources, place) = (container.get("resources").unwrap_or(&NULL), path.field("resources"));
         for (name, which) in WHOLE_BYTES.into_iter().flat_map(|name| [(name, "limits"), (name, "requests")]) {
-            fractional(resources.get(which).unwrap_or(&NULL), name, &place.field(which), lines);
+            warn_about_fractional_bytes(resources.get(which).unwrap_or(&NULL), name, &place.field(which), lines);
         }
-        hidden_variables(container, path, lines);
+        warn_about_hidden_variables(container, path, lines);
     });
-    ports(spec, &spec_path, lines);
+    warn_about_ports(spec, &spec_path, lines);
     if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds < 0) {
         let words = "must be >= 0; negative values are invalid and will be treated as 1";
-        say(spec_path.child("terminationGracePeriodSeconds"), words, lines);
+        warn(spec_path.child("terminationGracePeriodSeconds"), words, lines);
     }
-    pod_affinity(spec, &spec_path, lines);
+    warn_about_pod_affinity(spec, &spec_path, lines);
     let (dns, aliases) = (spec_path.field("dnsConfig"), spec_path.field("hostAliases"));
     for (index, server) in list(spec.get("dnsConfig").unwrap_or(&NULL), "nameservers").iter().enumerate() {
         addresses::warn_about_ip(server.as_str().unwrap_or(""), &dns.field("nameservers").index(index), lines);
@@ -153,11 +154,11 @@ fn has_profile(of: &Value) -> bool {
     of.get("securityContext").is_some_and(|context| has(context, "seccompProfile"))
 }
 
-fn node_selection(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_node_selection(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let selector = path.field("nodeSelector");
     for (key, _) in spec.get("nodeSelector").and_then(Value::as_map).into_iter().flat_map(|map| map.iter()) {
         if let Some(words) = deprecated_label(key) {
-            say(selector.key(key).text(), words, lines);
+            warn(selector.key(key).text(), words, lines);
         }
     }
     let affinity = path.field("affinity");
@@ -166,35 +167,35 @@ fn node_selection(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
     let (required, required_path) = (node.get(field).unwrap_or(&NULL), node_path.field(field));
     let terms = required_path.field("nodeSelectorTerms");
     for (index, term) in list(required, "nodeSelectorTerms").iter().enumerate() {
-        node_term(term, false, &terms.index(index), lines);
+        warn_about_node_term(term, false, &terms.index(index), lines);
     }
     let field = "preferredDuringSchedulingIgnoredDuringExecution";
     let preferred = node_path.field(field);
     for (index, term) in list(node, field).iter().enumerate() {
         let place = preferred.index(index);
-        node_term(term.get("preference").unwrap_or(&NULL), true, &place.field("preference"), lines);
+        warn_about_node_term(term.get("preference").unwrap_or(&NULL), true, &place.field("preference"), lines);
     }
     let constraints = path.field("topologySpreadConstraints");
     for (index, constraint) in list(spec, "topologySpreadConstraints").iter().enumerate() {
         let key = text(constraint, "topologyKey");
         if let Some(words) = deprecated_label(key) {
-            say(constraints.index(index).child("topologyKey"), format!("{key} is {words}"), lines);
+            warn(constraints.index(index).child("topologyKey"), format!("{key} is {words}"), lines);
         }
-        null_selector(constraint, &constraints.index(index), lines);
+        warn_about_null_selector(constraint, &constraints.index(index), lines);
     }
 }
 
 /// Checks a NodeSelectorTerm whose values have been validated.
-pub fn required_node_term(scope: &Scope<'_>, lines: &mut Lines) {
-    node_term(scope.value, false, scope.path, lines);
+pub fn warn_about_required_node_term(scope: &Scope<'_>, lines: &mut Warnings) {
+    warn_about_node_term(scope.value, false, scope.path, lines);
 }
 
-fn node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut Warnings) {
     let expressions = path.field("matchExpressions");
     for (index, expression) in list(term, "matchExpressions").iter().enumerate() {
         let (key, place) = (text(expression, "key"), expressions.index(index));
         if let Some(words) = deprecated_label(key) {
-            say(place.child("key"), format!("{key} is {words}"), lines);
+            warn(place.child("key"), format!("{key} is {words}"), lines);
         }
         if !values {
             continue;
@@ -203,58 +204,62 @@ fn node_term(term: &Value, values: bool, path: &Path<'_>, lines: &mut Lines) {
         for (index, value) in list(expression, "values").iter().enumerate() {
             let value = value.as_str().unwrap_or("");
             for wrong in formats::label_value(value) {
-                say(place.index(index).text(), format!("{value} is invalid, {wrong}"), lines);
+                warn(place.index(index).text(), format!("{value} is invalid, {wrong}"), lines);
             }
         }
     }
 }
 
-fn pod_affinity(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_pod_affinity(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let affinity = path.field("affinity");
     for kind in ["podAffinity", "podAntiAffinity"] {
         let (terms, place) = (spec.path(&["affinity", kind]).unwrap_or(&NULL), affinity.field(kind));
         let field = "requiredDuringSchedulingIgnoredDuringExecution";
         let required = place.field(field);
         for (index, term) in list(terms, field).iter().enumerate() {
-            null_selector(term, &required.index(index), lines);
+            warn_about_null_selector(term, &required.index(index), lines);
         }
         let field = "preferredDuringSchedulingIgnoredDuringExecution";
         let preferred = place.field(field);
         for (index, term) in list(terms, field).iter().enumerate() {
             let place = preferred.index(index);
-            null_selector(term.get("podAffinityTerm").unwrap_or(&NULL), &place.field("podAffinityTerm"), lines);
+            warn_about_null_selector(
+                term.get("podAffinityTerm").unwrap_or(&NULL),
+                &place.field("podAffinityTerm"),
+                lines,
+            );
         }
     }
 }
 
-fn null_selector(of: &Value, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_null_selector(of: &Value, path: &Path<'_>, lines: &mut Warnings) {
     if !has(of, "labelSelector") {
-        say(path.child("labelSelector"), "a null labelSelector results in matching no pod", lines);
+        warn(path.child("labelSelector"), "a null labelSelector results in matching no pod", lines);
     }
 }
 
-fn repeated(spec: &Value, path: &Path<'_>, (field, key): (&str, &str), lines: &mut Lines) {
+fn warn_about_duplicates(spec: &Value, path: &Path<'_>, (field, key): (&str, &str), lines: &mut Warnings) {
     let (items, place) = (list(spec, field), path.field(field));
     let mut seen = BTreeSet::new();
     for (index, item) in items.iter().enumerate() {
         let value = text(item, key);
         if !seen.insert(value) {
-            say(place.index(index).child(key), format!("duplicate {key} \"{value}\""), lines);
+            warn(place.index(index).child(key), format!("duplicate {key} \"{value}\""), lines);
         }
     }
 }
 
-fn fractional(amounts: &Value, name: &str, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_fractional_bytes(amounts: &Value, name: &str, path: &Path<'_>, lines: &mut Warnings) {
     let Some(amount) = amounts.get(name).and_then(Value::as_str) else { return };
     // Invalid quantities have already been refused.
     let Ok(parsed) = Quantity::parse(amount) else { return };
     if parsed.as_milli() % 1000 != 0 {
         let words = format!("fractional byte value \"{}\" is invalid, must be an integer", parsed.canonical());
-        say(path.key(name).text(), words, lines);
+        warn(path.key(name).text(), words, lines);
     }
 }
 
-fn hidden_variables(container: &Value, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let (variables, place) = (list(container, "env"), path.field("env"));
     let mut seen = BTreeSet::new();
     for (index, variable) in variables.iter().enumerate() {
@@ -266,12 +271,12 @@ fn hidden_variables(container: &Value, path: &Path<'_>, lines: &mut Lines) {
         let (value, reference) = (text(variable, "value"), format!("$({name})"));
         if has(variable, "valueFrom") || value == reference || !value.contains(&reference) {
             let words = format!("hides previous definition of \"{name}\", which may be dropped when using apply");
-            say(place.index(index).text(), words, lines);
+            warn(place.index(index).text(), words, lines);
         }
     }
 }
 
-fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let mut all: Vec<(&Value, String)> = Vec::new();
     let mut names = BTreeMap::new();
     for field in ["initContainers", "containers", "ephemeralContainers"] {
@@ -295,7 +300,7 @@ fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
             // Printed like Go's struct.
             let (name, own, protocol) = (text(port, "name"), number(port, "containerPort"), text(port, "protocol"));
             let shown = format!("{{Name:{name} HostPort:0 ContainerPort:{own} Protocol:{protocol} HostIP:{ip}}}");
-            say(place.clone(), format!("hostIP set without hostPort: {shown}"), lines);
+            warn(place.clone(), format!("hostIP set without hostPort: {shown}"), lines);
         }
         let earlier = by_number.entry((number(port, "containerPort"), text(port, "protocol"))).or_default();
         for (other, where_) in earlier.iter().take(WARNINGS_MAX).map(|other| &all[*other]) {
@@ -309,7 +314,7 @@ fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
             } else {
                 continue;
             };
-            say(place.clone(), format!("{what} port definition with {where_}"), lines);
+            warn(place.clone(), format!("{what} port definition with {where_}"), lines);
         }
         earlier.push(index);
     }
@@ -322,17 +327,17 @@ fn ports(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
                 let words = format!(
                     "duplicate port name \"{name}\" with {other}, services and probes that select ports by name will use {other}"
                 );
-                say(place.clone(), words, lines);
+                warn(place.clone(), words, lines);
             }
         }
     }
 }
 
-fn volumes(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
+fn warn_about_volumes(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
     let place = path.field("volumes");
     for (index, volume) in list(spec, "volumes").iter().enumerate() {
-        for (_, shown, words) in VOLUMES.iter().filter(|(field, ..)| has(volume, field)) {
-            say(place.index(index).child(shown), *words, lines);
+        for (_, shown, words) in DEPRECATED_VOLUMES.iter().filter(|(field, ..)| has(volume, field)) {
+            warn(place.index(index).child(shown), *words, lines);
         }
         if let Some(spec) = volume.path(&["ephemeral", "volumeClaimTemplate", "spec"]) {
             let place = place.index(index);
@@ -340,7 +345,7 @@ fn volumes(spec: &Value, path: &Path<'_>, lines: &mut Lines) {
         }
     }
     for volume in list(spec, "volumes") {
-        overlaps(volume, lines);
+        warn_about_overlaps(volume, lines);
     }
 }
 
@@ -366,7 +371,7 @@ fn files<'a>(of: &'a Value, source: &str) -> Vec<File<'a>> {
 }
 
 /// Files of a volume with the same path, or with one path below the other.
-fn overlaps(volume: &Value, lines: &mut Lines) {
+fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
     let name = text(volume, "name");
     let (what, all) = if let Some(map) = volume.get("configMap") {
         (format!("ConfigMap \"{}\"", text(map, "name")), files(map, ""))
@@ -378,7 +383,7 @@ fn overlaps(volume: &Value, lines: &mut Lines) {
         let mut all = Vec::new();
         for source in list(projected, "sources") {
             if source.as_map().is_none_or(|fields| fields.is_empty()) {
-                say("<nil>".to_owned(), format!("volume \"{name}\" (Projected) has no sources provided"), lines);
+                warn("<nil>".to_owned(), format!("volume \"{name}\" (Projected) has no sources provided"), lines);
             }
             all.extend(projected_files(source));
         }
@@ -388,19 +393,19 @@ fn overlaps(volume: &Value, lines: &mut Lines) {
     };
     let mut earlier: BTreeSet<(&str, usize)> = BTreeSet::new();
     for (index, file) in all.iter().enumerate().filter(|(_, file)| !file.path.is_empty()) {
-        for other in overlapping(&earlier, file.path) {
+        for other in find_overlapping(&earlier, file.path) {
             if lines.len() >= WARNINGS_MAX {
                 return;
             }
             let words = format!("volume \"{name}\" ({what}): overlapping paths: {file} with {}", all[other]);
-            say("<nil>".to_owned(), words, lines);
+            warn("<nil>".to_owned(), words, lines);
         }
         earlier.insert((file.path, index));
     }
 }
 
 /// The positions of the paths that are equal to `path`, above it or below it.
-fn overlapping(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usize> {
+fn find_overlapping(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usize> {
     let directory = format!("{path}/");
     let below = paths.range((directory.as_str(), 0)..).take_while(|(other, _)| other.starts_with(&directory));
     let above =

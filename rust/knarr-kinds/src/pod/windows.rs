@@ -8,10 +8,10 @@ use super::each_container;
 
 const DOMAIN_BYTES_MAX: usize = 255;
 const USER_BYTES_MAX: usize = 104;
-const NOT_IN_USERS: &str = r#""/\:;|=,+*?<>@[]"#;
+const FORBIDDEN_USER_CHARS: &str = r#""/\:;|=,+*?<>@[]"#;
 
 /// Checks `runAsUserName`: `USER` or `DOMAIN\USER`.
-pub fn user_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_user_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(name) = scope.value.as_str() else { return };
     let mut fail = |why: &str| errors.push(FieldError::invalid(scope.path.text(), name, format!("runAsUserName{why}")));
     let (domain, user) = name.split_once('\\').map_or((None, name), |(domain, user)| (Some(domain), user));
@@ -36,8 +36,8 @@ pub fn user_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if !user.is_empty() && user.chars().all(|c| c == '.' || c == ' ') {
         fail("'s User cannot contain only periods or spaces");
     }
-    if user.contains(|c| NOT_IN_USERS.contains(c)) {
-        fail(&format!("'s User cannot contain the following characters: {NOT_IN_USERS}"));
+    if user.contains(|c| FORBIDDEN_USER_CHARS.contains(c)) {
+        fail(&format!("'s User cannot contain the following characters: {FORBIDDEN_USER_CHARS}"));
     }
 }
 
@@ -50,7 +50,7 @@ fn is_dns_label(label: &str) -> bool {
 }
 
 /// Checks a PodSpec: either all containers are host processes, in the host's network, or none is.
-pub fn host_process(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_host_process(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: [&str; 3] = ["securityContext", "windowsOptions", "hostProcess"];
     let of_pod = scope.value.path(&FIELD).and_then(Value::as_bool);
     let (mut some, mut all) = (false, true);

@@ -2,16 +2,16 @@
 //!
 //! Source: pod-security-admission `admission/admission.go`, ValidatePod and ValidatePodController.
 
-use knarr_schema::admission::{AdmissionRequest, Reads, found};
+use knarr_schema::admission::{AdmissionRequest, Reads, find_object};
 use knarr_value::Value;
 
 use super::checks::violations;
 use super::policy::Level;
-use super::{PodSecurity, concerns, pod_of, told};
+use super::{PodSecurity, describe_violations, needs_check, pod_of};
 
 impl PodSecurity {
     /// Returns the audit annotations, without the prefix of their keys.
-    pub(super) fn audit_notes(
+    pub(super) fn audit_annotations(
         &self,
         request: &AdmissionRequest<'_>,
         object: &Value,
@@ -19,7 +19,7 @@ impl PodSecurity {
     ) -> Vec<(&'static str, String)> {
         let is_pod = request.resource == "pods";
         let is_checked = if is_pod { request.subresource != "status" } else { request.subresource.is_empty() };
-        let namespace = found(reads, "namespaces", request.namespace).filter(|_| is_checked);
+        let namespace = find_object(reads, "namespaces", request.namespace).filter(|_| is_checked);
         let (Some(namespace), Some(pod)) = (namespace, pod_of(request, object)) else { return Vec::new() };
         let exemption = self.exemption(request, pod);
         if let Some(reason @ ("namespace" | "user")) = exemption {
@@ -32,7 +32,7 @@ impl PodSecurity {
         if checks_nothing && is_pod {
             return vec![("enforce-policy", "privileged:latest".to_owned())];
         }
-        if checks_nothing || !concerns(request, object) {
+        if checks_nothing || !needs_check(request, object) {
             return Vec::new();
         }
         if let Some(reason) = exemption {
@@ -40,7 +40,7 @@ impl PodSecurity {
         }
         let mut notes = Vec::new();
         if !errors.is_empty() {
-            notes.push(("error", format!("Failed to parse policy: {}", super::joined(&errors))));
+            notes.push(("error", format!("Failed to parse policy: {}", super::join_errors(&errors))));
         }
         if is_pod {
             notes.push(("enforce-policy", policy.enforce.to_string()));
@@ -49,7 +49,7 @@ impl PodSecurity {
         if !violations.is_empty() {
             notes.push((
                 "audit-violations",
-                format!("would violate PodSecurity \"{}\": {}", policy.audit, told(&violations)),
+                format!("would violate PodSecurity \"{}\": {}", policy.audit, describe_violations(&violations)),
             ));
         }
         notes

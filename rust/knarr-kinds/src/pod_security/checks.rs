@@ -11,7 +11,7 @@ use super::Level;
 use crate::{list, text};
 
 /// The newest version (1.x) in which a check was added or changed.
-const NEWEST: u32 = 34;
+const NEWEST_MINOR: u32 = 34;
 
 /// A failed check, with a short reason and details.
 pub struct Violation {
@@ -26,7 +26,7 @@ pub struct Subject<'v> {
     spec: &'v Value,
 }
 
-type Run = fn(Subject<'_>, u32) -> Option<Violation>;
+type CheckFn = fn(Subject<'_>, u32) -> Option<Violation>;
 
 struct Check {
     name: &'static str,
@@ -34,41 +34,41 @@ struct Check {
     since: u32,
     /// The check of the lower level that it replaces.
     replaces: &'static str,
-    run: Run,
+    run: CheckFn,
 }
 
-const fn baseline(name: &'static str, run: Run) -> Check {
+const fn baseline(name: &'static str, run: CheckFn) -> Check {
     Check { name, level: Level::Baseline, since: 0, replaces: "", run }
 }
 
-const fn restricted(name: &'static str, since: u32, replaces: &'static str, run: Run) -> Check {
+const fn restricted(name: &'static str, since: u32, replaces: &'static str, run: CheckFn) -> Check {
     Check { name, level: Level::Restricted, since, replaces, run }
 }
 
 const CHECKS: &[Check] = &[
-    baseline("appArmorProfile", app_armor),
-    baseline("capabilities", capabilities),
-    baseline("hostNamespaces", host_namespaces),
-    baseline("hostPathVolumes", host_paths),
-    baseline("hostPorts", host_ports),
-    Check { since: 34, ..baseline("probeHosts", probe_hosts) },
-    baseline("privileged", privileged),
-    baseline("procMount", proc_mount),
-    baseline("seLinuxOptions", se_linux),
-    baseline("seccompProfile", seccomp),
-    baseline("sysctls", sysctls),
-    baseline("windowsHostProcess", windows_host_process),
-    restricted("allowPrivilegeEscalation", 8, "", privilege_escalation),
-    restricted("noCapabilities", 22, "capabilities", no_capabilities),
-    restricted("volumes", 0, "hostPathVolumes", volumes),
-    restricted("runAsNonRoot", 0, "", not_root),
-    restricted("runAsUser", 23, "", not_user_0),
-    restricted("seccompProfileSet", 19, "seccompProfile", seccomp_set),
+    baseline("appArmorProfile", check_app_armor),
+    baseline("capabilities", check_capabilities),
+    baseline("hostNamespaces", check_host_namespaces),
+    baseline("hostPathVolumes", check_host_paths),
+    baseline("hostPorts", check_host_ports),
+    Check { since: 34, ..baseline("probeHosts", check_probe_hosts) },
+    baseline("privileged", check_privileged),
+    baseline("procMount", check_proc_mount),
+    baseline("seLinuxOptions", check_se_linux),
+    baseline("seccompProfile", check_seccomp),
+    baseline("sysctls", check_sysctls),
+    baseline("windowsHostProcess", check_windows_host_process),
+    restricted("allowPrivilegeEscalation", 8, "", check_privilege_escalation),
+    restricted("noCapabilities", 22, "capabilities", check_capabilities_dropped),
+    restricted("volumes", 0, "hostPathVolumes", check_volumes),
+    restricted("runAsNonRoot", 0, "", check_run_as_non_root),
+    restricted("runAsUser", 23, "", check_run_as_user),
+    restricted("seccompProfileSet", 19, "seccompProfile", check_seccomp_set),
 ];
 
 /// The violations of a level in a version (1.x); None: the newest.
 pub fn violations(pod: &Value, level: Level, version: Option<u32>) -> Vec<Violation> {
-    let version = version.unwrap_or(NEWEST).min(NEWEST);
+    let version = version.unwrap_or(NEWEST_MINOR).min(NEWEST_MINOR);
     let annotations = pod.path(&["metadata", "annotations"]).unwrap_or(&NULL);
     let subject = Subject { annotations, spec: pod.get("spec").unwrap_or(&NULL) };
     let holds = |check: &&Check| check.level <= level && check.since <= version;
@@ -86,7 +86,7 @@ impl<'v> Subject<'v> {
     }
 
     /// The names of the containers for which a condition holds.
-    fn that(self, does: impl Fn(&Value) -> bool) -> Vec<&'v str> {
+    fn containers_where(self, does: impl Fn(&Value) -> bool) -> Vec<&'v str> {
         self.containers().filter(|container| does(container)).map(|container| text(container, "name")).collect()
     }
 
@@ -95,39 +95,40 @@ impl<'v> Subject<'v> {
     }
 }
 
-fn context<'v>(holder: &'v Value, field: &str) -> &'v Value {
+fn security_field<'v>(holder: &'v Value, field: &str) -> &'v Value {
     holder.path(&["securityContext", field]).unwrap_or(&NULL)
 }
 
-fn words<'w>(one: &'w str, many: &'w str, count: usize) -> &'w str {
+fn pluralize<'w>(one: &'w str, many: &'w str, count: usize) -> &'w str {
     if count == 1 { one } else { many }
 }
 
-fn quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {
+fn join_quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> String {
     let items: Vec<String> = items.into_iter().map(|item| format!("\"{}\"", item.as_ref())).collect();
     items.join(", ")
 }
 
-fn containers(names: &[&str]) -> String {
-    format!("{} {}", words("container", "containers", names.len()), quoted(names))
+fn describe_containers(names: &[&str]) -> String {
+    format!("{} {}", pluralize("container", "containers", names.len()), join_quoted(names))
 }
 
 /// Names the pod and the containers that set a field, for a message.
-fn setters(pod: bool, names: &[&str]) -> String {
-    let parts = [pod.then(|| "pod".to_owned()), (!names.is_empty()).then(|| containers(names))];
+fn describe_setters(pod: bool, names: &[&str]) -> String {
+    let parts = [pod.then(|| "pod".to_owned()), (!names.is_empty()).then(|| describe_containers(names))];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" and ")
 }
 
-fn found(reason: &str, detail: String) -> Option<Violation> {
+fn new_violation(reason: &str, detail: String) -> Option<Violation> {
     Some(Violation { reason: reason.to_owned(), detail })
 }
 
-fn app_armor(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_app_armor(pod: Subject<'_>, _: u32) -> Option<Violation> {
     const CONTAINER: &str = "container.apparmor.security.beta.kubernetes.io/";
-    let profile =
-        |holder: &Value| context(holder, "appArmorProfile").get("type").and_then(Value::as_str).map(str::to_owned);
+    let profile = |holder: &Value| {
+        security_field(holder, "appArmorProfile").get("type").and_then(Value::as_str).map(str::to_owned)
+    };
     let bad = |holder: &Value| profile(holder).filter(|kind| !matches!(&kind[..], "RuntimeDefault" | "Localhost"));
-    let names = pod.that(|container| bad(container).is_some());
+    let names = pod.containers_where(|container| bad(container).is_some());
     let values: BTreeSet<String> = pod.containers().chain([pod.spec]).filter_map(bad).collect();
     let mut values: Vec<String> = values.into_iter().collect();
     let mut annotations: Vec<String> = pod
@@ -143,34 +144,34 @@ fn app_armor(pod: Subject<'_>, _: u32) -> Option<Violation> {
         .collect();
     annotations.sort();
     let by = [
-        Some(setters(bad(pod.spec).is_some(), &names)).filter(|by| !by.is_empty()),
-        (!annotations.is_empty()).then(|| words("annotation", "annotations", annotations.len()).to_owned()),
+        Some(describe_setters(bad(pod.spec).is_some(), &names)).filter(|by| !by.is_empty()),
+        (!annotations.is_empty()).then(|| pluralize("annotation", "annotations", annotations.len()).to_owned()),
     ];
     let by: Vec<String> = by.into_iter().flatten().collect();
     if by.is_empty() {
         return None;
     }
     values.extend(annotations);
-    let reason = words("forbidden AppArmor profile", "forbidden AppArmor profiles", values.len());
-    found(reason, format!("{} must not set AppArmor profile type to {}", by.join(" and "), quoted(values)))
+    let reason = pluralize("forbidden AppArmor profile", "forbidden AppArmor profiles", values.len());
+    new_violation(reason, format!("{} must not set AppArmor profile type to {}", by.join(" and "), join_quoted(values)))
 }
 
-fn added(container: &Value) -> impl Iterator<Item = &str> {
-    list(context(container, "capabilities"), "add").iter().filter_map(Value::as_str)
+fn added_capabilities(container: &Value) -> impl Iterator<Item = &str> {
+    list(security_field(container, "capabilities"), "add").iter().filter_map(Value::as_str)
 }
 
-fn adding(pod: Subject<'_>, allowed: &[&str]) -> Option<String> {
+fn describe_forbidden_capabilities(pod: Subject<'_>, allowed: &[&str]) -> Option<String> {
     let bad = |name: &&str| !allowed.contains(name);
-    let names = pod.that(|container| added(container).any(|name| bad(&name)));
-    let capabilities: BTreeSet<&str> = pod.containers().flat_map(added).filter(bad).collect();
+    let names = pod.containers_where(|container| added_capabilities(container).any(|name| bad(&name)));
+    let capabilities: BTreeSet<&str> = pod.containers().flat_map(added_capabilities).filter(bad).collect();
     let detail = || {
-        let capabilities = quoted(capabilities);
-        format!("{} must not include {capabilities} in securityContext.capabilities.add", containers(&names))
+        let capabilities = join_quoted(capabilities);
+        format!("{} must not include {capabilities} in securityContext.capabilities.add", describe_containers(&names))
     };
     (!names.is_empty()).then(detail)
 }
 
-fn capabilities(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_capabilities(pod: Subject<'_>, _: u32) -> Option<Violation> {
     const ALLOWED: &[&str] = &[
         "AUDIT_WRITE",
         "CHOWN",
@@ -186,43 +187,43 @@ fn capabilities(pod: Subject<'_>, _: u32) -> Option<Violation> {
         "SETUID",
         "SYS_CHROOT",
     ];
-    found("non-default capabilities", adding(pod, ALLOWED)?)
+    new_violation("non-default capabilities", describe_forbidden_capabilities(pod, ALLOWED)?)
 }
 
-fn host_namespaces(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_host_namespaces(pod: Subject<'_>, _: u32) -> Option<Violation> {
     let shared: Vec<String> = ["hostNetwork", "hostPID", "hostIPC"]
         .into_iter()
         .filter(|field| pod.spec.get(field).and_then(Value::as_bool) == Some(true))
         .map(|field| format!("{field}=true"))
         .collect();
-    if shared.is_empty() { None } else { found("host namespaces", shared.join(", ")) }
+    if shared.is_empty() { None } else { new_violation("host namespaces", shared.join(", ")) }
 }
 
-fn host_paths(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_host_paths(pod: Subject<'_>, _: u32) -> Option<Violation> {
     let volumes = list(pod.spec, "volumes").iter().filter(|volume| volume.get("hostPath").is_some());
     let names: Vec<&str> = volumes.map(|volume| text(volume, "name")).collect();
     if names.is_empty() {
         return None;
     }
-    found("hostPath volumes", format!("{} {}", words("volume", "volumes", names.len()), quoted(names)))
+    new_violation("hostPath volumes", format!("{} {}", pluralize("volume", "volumes", names.len()), join_quoted(names)))
 }
 
-fn host_ports(pod: Subject<'_>, _: u32) -> Option<Violation> {
-    fn used(container: &Value) -> impl Iterator<Item = i64> {
+fn check_host_ports(pod: Subject<'_>, _: u32) -> Option<Violation> {
+    fn used_ports(container: &Value) -> impl Iterator<Item = i64> {
         let ports = list(container, "ports").iter();
         ports.filter_map(|port| port.get("hostPort").and_then(Value::as_i64)).filter(|port| *port != 0)
     }
-    let names = pod.that(|container| used(container).next().is_some());
+    let names = pod.containers_where(|container| used_ports(container).next().is_some());
     if names.is_empty() {
         return None;
     }
-    let ports: BTreeSet<String> = pod.containers().flat_map(used).map(|port| port.to_string()).collect();
-    let (verb, noun) = (words("uses", "use", names.len()), words("hostPort", "hostPorts", ports.len()));
+    let ports: BTreeSet<String> = pod.containers().flat_map(used_ports).map(|port| port.to_string()).collect();
+    let (verb, noun) = (pluralize("uses", "use", names.len()), pluralize("hostPort", "hostPorts", ports.len()));
     let ports = ports.into_iter().collect::<Vec<_>>().join(", ");
-    found("hostPort", format!("{} {verb} {noun} {ports}", containers(&names)))
+    new_violation("hostPort", format!("{} {verb} {noun} {ports}", describe_containers(&names)))
 }
 
-fn probe_hosts(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_probe_hosts(pod: Subject<'_>, _: u32) -> Option<Violation> {
     const HANDLERS: [&[&str]; 5] = [
         &["livenessProbe"],
         &["readinessProbe"],
@@ -235,50 +236,55 @@ fn probe_hosts(pod: Subject<'_>, _: u32) -> Option<Violation> {
         let hosts = handlers.flat_map(|handler| ["httpGet", "tcpSocket"].map(|kind| handler.str_at(&[kind, "host"])));
         hosts.filter(|host| !host.is_empty())
     }
-    let names: BTreeSet<&str> = pod.that(|container| hosts(container).next().is_some()).into_iter().collect();
+    let names: BTreeSet<&str> =
+        pod.containers_where(|container| hosts(container).next().is_some()).into_iter().collect();
     if names.is_empty() {
         return None;
     }
     let hosts: BTreeSet<&str> = pod.containers().flat_map(hosts).collect();
     let names: Vec<&str> = names.into_iter().collect();
-    let noun = words("probe or lifecycle host", "probe or lifecycle hosts", hosts.len());
-    let verb = words("uses", "use", names.len());
-    found("probe or lifecycle host", format!("{} {verb} {noun} {}", containers(&names), quoted(hosts)))
+    let noun = pluralize("probe or lifecycle host", "probe or lifecycle hosts", hosts.len());
+    let verb = pluralize("uses", "use", names.len());
+    new_violation(
+        "probe or lifecycle host",
+        format!("{} {verb} {noun} {}", describe_containers(&names), join_quoted(hosts)),
+    )
 }
 
-fn privileged(pod: Subject<'_>, _: u32) -> Option<Violation> {
-    let names = pod.that(|container| context(container, "privileged").as_bool() == Some(true));
+fn check_privileged(pod: Subject<'_>, _: u32) -> Option<Violation> {
+    let names = pod.containers_where(|container| security_field(container, "privileged").as_bool() == Some(true));
     if names.is_empty() {
         return None;
     }
-    found("privileged", format!("{} must not set securityContext.privileged=true", containers(&names)))
+    new_violation("privileged", format!("{} must not set securityContext.privileged=true", describe_containers(&names)))
 }
 
-fn proc_mount(pod: Subject<'_>, _: u32) -> Option<Violation> {
-    fn bad(container: &Value) -> Option<&str> {
-        context(container, "procMount").as_str().filter(|kind| *kind != "Default")
+fn check_proc_mount(pod: Subject<'_>, _: u32) -> Option<Violation> {
+    fn forbidden_value(container: &Value) -> Option<&str> {
+        security_field(container, "procMount").as_str().filter(|kind| *kind != "Default")
     }
-    let names = pod.that(|container| bad(container).is_some());
+    let names = pod.containers_where(|container| forbidden_value(container).is_some());
     if names.is_empty() {
         return None;
     }
-    let kinds: BTreeSet<&str> = pod.containers().filter_map(bad).collect();
-    let detail = format!("{} must not set securityContext.procMount to {}", containers(&names), quoted(kinds));
-    found("procMount", detail)
+    let kinds: BTreeSet<&str> = pod.containers().filter_map(forbidden_value).collect();
+    let detail =
+        format!("{} must not set securityContext.procMount to {}", describe_containers(&names), join_quoted(kinds));
+    new_violation("procMount", detail)
 }
 
-fn se_linux(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_se_linux(pod: Subject<'_>, version: u32) -> Option<Violation> {
     let allowed = |kind: &str| {
         matches!(kind, "" | "container_t" | "container_init_t" | "container_kvm_t")
             || (kind == "container_engine_t" && version >= 31)
     };
     fn options(holder: &Value) -> &Value {
-        context(holder, "seLinuxOptions")
+        security_field(holder, "seLinuxOptions")
     }
     let set = |holder: &Value, field: &str| !text(options(holder), field).is_empty();
     let bad = |holder: &Value| !allowed(text(options(holder), "type")) || set(holder, "user") || set(holder, "role");
-    let names = pod.that(bad);
-    let by = setters(bad(pod.spec), &names);
+    let names = pod.containers_where(bad);
+    let by = describe_setters(bad(pod.spec), &names);
     if by.is_empty() {
         return None;
     }
@@ -286,16 +292,16 @@ fn se_linux(pod: Subject<'_>, version: u32) -> Option<Violation> {
     let types: BTreeSet<&str> =
         holders().map(|holder| text(options(holder), "type")).filter(|kind| !allowed(kind)).collect();
     let data = [
-        (!types.is_empty()).then(|| format!("{} {}", words("type", "types", types.len()), quoted(&types))),
+        (!types.is_empty()).then(|| format!("{} {}", pluralize("type", "types", types.len()), join_quoted(&types))),
         holders().any(|holder| set(holder, "user")).then(|| "user may not be set".to_owned()),
         holders().any(|holder| set(holder, "role")).then(|| "role may not be set".to_owned()),
     ];
     let data = data.into_iter().flatten().collect::<Vec<_>>().join("; ");
-    found("seLinuxOptions", format!("{by} set forbidden securityContext.seLinuxOptions: {data}"))
+    new_violation("seLinuxOptions", format!("{by} set forbidden securityContext.seLinuxOptions: {data}"))
 }
 
 fn profile(holder: &Value) -> Option<&str> {
-    let profile = Some(context(holder, "seccompProfile")).filter(|profile| !profile.is_null())?;
+    let profile = Some(security_field(holder, "seccompProfile")).filter(|profile| !profile.is_null())?;
     Some(text(profile, "type"))
 }
 
@@ -304,22 +310,25 @@ fn is_confined(profile: &str) -> bool {
 }
 
 /// Reports the pod or containers that set an unconfined seccomp profile.
-fn unconfined(pod: Subject<'_>) -> Option<Violation> {
-    fn bad(holder: &Value) -> Option<&str> {
+fn check_unconfined(pod: Subject<'_>) -> Option<Violation> {
+    fn forbidden_value(holder: &Value) -> Option<&str> {
         profile(holder).filter(|kind| !is_confined(kind))
     }
-    let names = pod.that(|container| bad(container).is_some());
-    let by = setters(bad(pod.spec).is_some(), &names);
+    let names = pod.containers_where(|container| forbidden_value(container).is_some());
+    let by = describe_setters(forbidden_value(pod.spec).is_some(), &names);
     if by.is_empty() {
         return None;
     }
-    let values: BTreeSet<&str> = pod.containers().chain([pod.spec]).filter_map(bad).collect();
-    found("seccompProfile", format!("{by} must not set securityContext.seccompProfile.type to {}", quoted(values)))
+    let values: BTreeSet<&str> = pod.containers().chain([pod.spec]).filter_map(forbidden_value).collect();
+    new_violation(
+        "seccompProfile",
+        format!("{by} must not set securityContext.seccompProfile.type to {}", join_quoted(values)),
+    )
 }
 
-fn seccomp(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_seccomp(pod: Subject<'_>, version: u32) -> Option<Violation> {
     if version >= 19 {
-        return unconfined(pod);
+        return check_unconfined(pod);
     }
     let keys = pod
         .containers()
@@ -336,11 +345,11 @@ fn seccomp(pod: Subject<'_>, version: u32) -> Option<Violation> {
     if bad.is_empty() {
         return None;
     }
-    let noun = words("annotation", "annotations", bad.len());
-    found("seccompProfile", format!("forbidden {noun} {}", bad.into_iter().collect::<Vec<_>>().join(", ")))
+    let noun = pluralize("annotation", "annotations", bad.len());
+    new_violation("seccompProfile", format!("forbidden {noun} {}", bad.into_iter().collect::<Vec<_>>().join(", ")))
 }
 
-fn sysctls(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_sysctls(pod: Subject<'_>, version: u32) -> Option<Violation> {
     /// The allowed sysctls, each with the first minor version that allows it.
     const ALLOWED: &[(&str, u32)] = &[
         ("kernel.shm_rmid_forced", 0),
@@ -357,45 +366,48 @@ fn sysctls(pod: Subject<'_>, version: u32) -> Option<Violation> {
         ("net.ipv4.tcp_wmem", 32),
     ];
     let is_allowed = |name: &str| ALLOWED.iter().any(|(known, since)| *known == name && *since <= version);
-    let set = context(pod.spec, "sysctls").as_list().unwrap_or(&[]);
+    let set = security_field(pod.spec, "sysctls").as_list().unwrap_or(&[]);
     let bad: Vec<&str> = set.iter().map(|one| text(one, "name")).filter(|name| !is_allowed(name)).collect();
-    if bad.is_empty() { None } else { found("forbidden sysctls", bad.join(", ")) }
+    if bad.is_empty() { None } else { new_violation("forbidden sysctls", bad.join(", ")) }
 }
 
-fn windows_host_process(pod: Subject<'_>, _: u32) -> Option<Violation> {
-    let is_set =
-        |holder: &Value| context(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true);
-    let by = setters(is_set(pod.spec), &pod.that(is_set));
+fn check_windows_host_process(pod: Subject<'_>, _: u32) -> Option<Violation> {
+    let is_set = |holder: &Value| {
+        security_field(holder, "windowsOptions").get("hostProcess").and_then(Value::as_bool) == Some(true)
+    };
+    let by = describe_setters(is_set(pod.spec), &pod.containers_where(is_set));
     if by.is_empty() {
         return None;
     }
-    found("hostProcess", format!("{by} must not set securityContext.windowsOptions.hostProcess=true"))
+    new_violation("hostProcess", format!("{by} must not set securityContext.windowsOptions.hostProcess=true"))
 }
 
-fn privilege_escalation(pod: Subject<'_>, version: u32) -> Option<Violation> {
-    let names = pod.that(|container| context(container, "allowPrivilegeEscalation").as_bool() != Some(false));
+fn check_privilege_escalation(pod: Subject<'_>, version: u32) -> Option<Violation> {
+    let names = pod
+        .containers_where(|container| security_field(container, "allowPrivilegeEscalation").as_bool() != Some(false));
     if names.is_empty() || (version >= 25 && pod.on_windows()) {
         return None;
     }
-    let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", containers(&names));
-    found("allowPrivilegeEscalation != false", detail)
+    let detail = format!("{} must set securityContext.allowPrivilegeEscalation=false", describe_containers(&names));
+    new_violation("allowPrivilegeEscalation != false", detail)
 }
 
-fn no_capabilities(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_capabilities_dropped(pod: Subject<'_>, version: u32) -> Option<Violation> {
     if version >= 25 && pod.on_windows() {
         return None;
     }
     let drops_all = |container: &Value| {
-        list(context(container, "capabilities"), "drop").iter().any(|name| name.as_str() == Some("ALL"))
+        list(security_field(container, "capabilities"), "drop").iter().any(|name| name.as_str() == Some("ALL"))
     };
-    let keeping = pod.that(|container| !drops_all(container));
+    let keeping = pod.containers_where(|container| !drops_all(container));
     let keeping = (!keeping.is_empty())
-        .then(|| format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&keeping)));
-    let details: Vec<String> = [keeping, adding(pod, &["NET_BIND_SERVICE"])].into_iter().flatten().collect();
-    if details.is_empty() { None } else { found("unrestricted capabilities", details.join("; ")) }
+        .then(|| format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", describe_containers(&keeping)));
+    let details: Vec<String> =
+        [keeping, describe_forbidden_capabilities(pod, &["NET_BIND_SERVICE"])].into_iter().flatten().collect();
+    if details.is_empty() { None } else { new_violation("unrestricted capabilities", details.join("; ")) }
 }
 
-fn volumes(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_volumes(pod: Subject<'_>, _: u32) -> Option<Violation> {
     const ALLOWED: &[&str] = &[
         "configMap",
         "csi",
@@ -419,46 +431,49 @@ fn volumes(pod: Subject<'_>, _: u32) -> Option<Violation> {
     }
     let kinds: BTreeSet<&str> = bad.iter().map(|volume| kind(volume)).collect();
     let count = bad.len();
-    let names = quoted(bad.iter().map(|volume| text(volume, "name")));
-    let noun = words("restricted volume type", "restricted volume types", kinds.len());
-    let (volumes, verb) = (words("volume", "volumes", count), words("uses", "use", count));
-    found("restricted volume types", format!("{volumes} {names} {verb} {noun} {}", quoted(kinds)))
+    let names = join_quoted(bad.iter().map(|volume| text(volume, "name")));
+    let noun = pluralize("restricted volume type", "restricted volume types", kinds.len());
+    let (volumes, verb) = (pluralize("volume", "volumes", count), pluralize("uses", "use", count));
+    new_violation("restricted volume types", format!("{volumes} {names} {verb} {noun} {}", join_quoted(kinds)))
 }
 
-fn not_root(pod: Subject<'_>, _: u32) -> Option<Violation> {
+fn check_run_as_non_root(pod: Subject<'_>, _: u32) -> Option<Violation> {
     const REASON: &str = "runAsNonRoot != true";
-    let says = |holder: &Value| context(holder, "runAsNonRoot").as_bool();
-    let by = setters(says(pod.spec) == Some(false), &pod.that(|container| says(container) == Some(false)));
+    let says = |holder: &Value| security_field(holder, "runAsNonRoot").as_bool();
+    let by = describe_setters(
+        says(pod.spec) == Some(false),
+        &pod.containers_where(|container| says(container) == Some(false)),
+    );
     if !by.is_empty() {
-        return found(REASON, format!("{by} must not set securityContext.runAsNonRoot=false"));
+        return new_violation(REASON, format!("{by} must not set securityContext.runAsNonRoot=false"));
     }
-    let silent = pod.that(|container| says(container).is_none());
+    let silent = pod.containers_where(|container| says(container).is_none());
     if silent.is_empty() || says(pod.spec) == Some(true) {
         return None;
     }
-    found(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", containers(&silent)))
+    new_violation(REASON, format!("pod or {} must set securityContext.runAsNonRoot=true", describe_containers(&silent)))
 }
 
-fn not_user_0(pod: Subject<'_>, _: u32) -> Option<Violation> {
-    let is_root = |holder: &Value| context(holder, "runAsUser").as_i64() == Some(0);
-    let by = setters(is_root(pod.spec), &pod.that(is_root));
-    if by.is_empty() { None } else { found("runAsUser=0", format!("{by} must not set runAsUser=0")) }
+fn check_run_as_user(pod: Subject<'_>, _: u32) -> Option<Violation> {
+    let is_root = |holder: &Value| security_field(holder, "runAsUser").as_i64() == Some(0);
+    let by = describe_setters(is_root(pod.spec), &pod.containers_where(is_root));
+    if by.is_empty() { None } else { new_violation("runAsUser=0", format!("{by} must not set runAsUser=0")) }
 }
 
-fn seccomp_set(pod: Subject<'_>, version: u32) -> Option<Violation> {
+fn check_seccomp_set(pod: Subject<'_>, version: u32) -> Option<Violation> {
     if version >= 25 && pod.on_windows() {
         return None;
     }
-    if let Some(violation) = unconfined(pod) {
+    if let Some(violation) = check_unconfined(pod) {
         return Some(violation);
     }
-    let silent = pod.that(|container| profile(container).is_none());
+    let silent = pod.containers_where(|container| profile(container).is_none());
     if silent.is_empty() || profile(pod.spec).is_some() {
         return None;
     }
     let detail = format!(
         "pod or {} must set securityContext.seccompProfile.type to \"RuntimeDefault\" or \"Localhost\"",
-        containers(&silent)
+        describe_containers(&silent)
     );
-    found("seccompProfile", detail)
+    new_violation("seccompProfile", detail)
 }

@@ -14,23 +14,25 @@ mod policy;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Pass, Plugin, Read, Reads, all, found};
+use knarr_schema::admission::{
+    AdmissionRequest, Denial, Operation, Pass, Plugin, Read, Reads, find_object, find_objects,
+};
 use knarr_schema::rules::NULL;
 use knarr_schema::{FieldError, Natives, metadata};
 use knarr_value::Value;
 use serde::Deserialize;
 
 use crate::pod_security::checks::{Violation, violations};
-use crate::pod_security::policy::{Defaults, Level, Policy, Standard};
-use crate::{list, plugin, text};
+use crate::pod_security::policy::{Defaults, Level, LevelVersion, Policy};
+use crate::{build_plugin, list, text};
 
-pub const NATIVES: Natives = Natives { plugins: &[("PodSecurity", plugin::<PodSecurity>)], ..Natives::NONE };
+pub const NATIVES: Natives = Natives { plugins: &[("PodSecurity", build_plugin::<PodSecurity>)], ..Natives::NONE };
 
 /// How many pods are checked when the level of a namespace changes.
 const PODS_MAX: usize = 3000;
 
 /// All violations of a pod, in one line.
-fn told(violations: &[Violation]) -> String {
+fn describe_violations(violations: &[Violation]) -> String {
     let lines = violations.iter().map(|one| match &one.detail[..] {
         "" => one.reason.clone(),
         detail => format!("{} ({detail})", one.reason),
@@ -81,10 +83,10 @@ impl PodSecurity {
             return Vec::new();
         }
         if !self.exemptions.namespaces.contains(name) {
-            let pods = all(reads, "pods").filter(|pod| !self.has_exempt_runtime_class(pod));
-            return existing_pods(name, policy.enforce, pods.collect());
+            let pods = find_objects(reads, "pods").filter(|pod| !self.has_exempt_runtime_class(pod));
+            return check_existing_pods(name, policy.enforce, pods.collect());
         }
-        let ignored = policy.labelled(&self.defaults.0, policy::labels(namespace));
+        let ignored = policy.describe_labels(&self.defaults.0, policy::labels(namespace));
         let warning = |ignored| {
             format!("namespace \"{name}\" is exempt from Pod Security, and the policy ({ignored}) will be ignored")
         };
@@ -105,7 +107,7 @@ fn pod_of<'v>(request: &AdmissionRequest<'_>, object: &'v Value) -> Option<&'v V
 
 /// Whether a write could violate the policy in a new way. In an existing pod only images can change, and ephemeral
 /// containers can be added.
-fn concerns(request: &AdmissionRequest<'_>, object: &Value) -> bool {
+fn needs_check(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     match (request.operation, request.resource) {
         (Operation::Delete, _) => false,
         (Operation::Update, "pods") => {
@@ -122,7 +124,7 @@ fn concerns(request: &AdmissionRequest<'_>, object: &Value) -> bool {
 }
 
 /// Whether the policy of a namespace became stricter.
-fn is_stricter(new: Standard, old: Standard) -> bool {
+fn is_stricter(new: LevelVersion, old: LevelVersion) -> bool {
     new != old && new.level != Level::Privileged && (new.version != old.version || new.level > old.level)
 }
 
@@ -130,7 +132,7 @@ impl Plugin for PodSecurity {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
         // The audit event of any update of a pod says whether its namespace is privileged.
         let is_annotated = pass == Pass::Warn && request.resource == "pods" && request.subresource != "status";
-        if !matches!(pass, Pass::Validate | Pass::Warn) || !(is_annotated || concerns(request, object)) {
+        if !matches!(pass, Pass::Validate | Pass::Warn) || !(is_annotated || needs_check(request, object)) {
             return;
         }
         if request.resource != "namespaces" {
@@ -144,44 +146,48 @@ impl Plugin for PodSecurity {
         }
     }
 
-    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denied> {
-        if !concerns(request, object) {
+    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denial> {
+        if !needs_check(request, object) {
             return Ok(());
         }
         if request.resource == "namespaces" {
             let errors = self.policy(object).1;
             let known = request.old.is_some_and(|old| self.policy(old).1 == errors);
-            return if errors.is_empty() || known { Ok(()) } else { Err(invalid(object, &errors)) };
+            return if errors.is_empty() || known { Ok(()) } else { Err(invalid_namespace(object, &errors)) };
         }
-        let Some(namespace) = found(reads, "namespaces", request.namespace).filter(|_| request.resource == "pods")
+        let Some(namespace) =
+            find_object(reads, "namespaces", request.namespace).filter(|_| request.resource == "pods")
         else {
             return Ok(());
         };
         if self.exemption(request, object).is_some() {
             return Ok(());
         }
-        let Standard { level, version } = self.policy(namespace).0.enforce;
+        let LevelVersion { level, version } = self.policy(namespace).0.enforce;
         let violations = violations(object, level, version);
         if violations.is_empty() {
             return Ok(());
         }
-        let standard = Standard { level, version };
-        Err(request.forbidden(object, format_args!("violates PodSecurity \"{standard}\": {}", told(&violations))))
+        let standard = LevelVersion { level, version };
+        Err(request.forbidden(
+            object,
+            format_args!("violates PodSecurity \"{standard}\": {}", describe_violations(&violations)),
+        ))
     }
 
     fn annotations(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<(String, String)> {
-        let notes = self.audit_notes(request, object, reads).into_iter();
+        let notes = self.audit_annotations(request, object, reads).into_iter();
         notes.map(|(key, value)| ([policy::LABEL, key].concat(), value)).collect()
     }
 
     fn warnings(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<String> {
-        if !concerns(request, object) {
+        if !needs_check(request, object) {
             return Vec::new();
         }
         if request.resource == "namespaces" {
             return self.namespace_warnings(request.old, object, reads);
         }
-        let namespace = found(reads, "namespaces", request.namespace);
+        let namespace = find_object(reads, "namespaces", request.namespace);
         let (Some(namespace), Some(pod)) = (namespace, pod_of(request, object)) else { return Vec::new() };
         if self.exemption(request, pod).is_some() {
             return Vec::new();
@@ -190,21 +196,21 @@ impl Plugin for PodSecurity {
         let violations = violations(pod, standard.level, standard.version);
         match violations.is_empty() {
             true => Vec::new(),
-            false => vec![format!("would violate PodSecurity \"{standard}\": {}", told(&violations))],
+            false => vec![format!("would violate PodSecurity \"{standard}\": {}", describe_violations(&violations))],
         }
     }
 }
 
-fn joined(errors: &[FieldError]) -> String {
+fn join_errors(errors: &[FieldError]) -> String {
     let lines: Vec<String> = errors.iter().map(ToString::to_string).collect();
     if let [one] = &lines[..] { one.clone() } else { format!("[{}]", lines.join(", ")) }
 }
 
-fn invalid(namespace: &Value, errors: &[FieldError]) -> Denied {
+fn invalid_namespace(namespace: &Value, errors: &[FieldError]) -> Denial {
     let name = metadata::name(namespace);
-    let lines = joined(errors);
+    let lines = join_errors(errors);
     let cause = |error: &FieldError| (error.reason.cause().to_owned(), error.message(), error.path.clone());
-    Denied {
+    Denial {
         code: 422,
         reason: "Invalid",
         message: format!("Namespace {} is invalid: {lines}", knarr_schema::error::quote(name)),
@@ -216,7 +222,7 @@ fn invalid(namespace: &Value, errors: &[FieldError]) -> Denied {
 }
 
 /// Warns about existing pods that violate a new level. One pod of each controller is checked before the others.
-fn existing_pods(namespace: &str, standard: Standard, pods: Vec<&Value>) -> Vec<String> {
+fn check_existing_pods(namespace: &str, standard: LevelVersion, pods: Vec<&Value>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let (first, others): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {
         let owners = pod.path(&["metadata", "ownerReferences"]).and_then(Value::as_list).unwrap_or(&[]);

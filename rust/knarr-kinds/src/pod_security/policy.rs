@@ -23,12 +23,12 @@ const LEVELS: [(&str, Level); 3] =
 
 /// A level and the version (1.x) of its checks; None: the newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Standard {
+pub struct LevelVersion {
     pub level: Level,
     pub version: Option<u32>,
 }
 
-impl std::fmt::Display for Standard {
+impl std::fmt::Display for LevelVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let name = LEVELS.iter().find(|(_, level)| *level == self.level).map_or("", |(name, _)| name);
         match self.version {
@@ -40,9 +40,9 @@ impl std::fmt::Display for Standard {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    pub enforce: Standard,
-    pub audit: Standard,
-    pub warn: Standard,
+    pub enforce: LevelVersion,
+    pub audit: LevelVersion,
+    pub warn: LevelVersion,
 }
 
 /// The policy of a namespace without labels. It is written like labels without their prefix.
@@ -55,7 +55,7 @@ impl TryFrom<BTreeMap<String, String>> for Defaults {
 
     fn try_from(given: BTreeMap<String, String>) -> Result<Self, String> {
         let labels = Value::Map(given.iter().map(|(key, value)| (format!("{LABEL}{key}"), value.as_str())).collect());
-        let (policy, errors) = Policy::default().overridden(&labels);
+        let (policy, errors) = Policy::default().override_with(&labels);
         errors.first().map_or(Ok(Self(policy)), |error| Err(error.to_string()))
     }
 }
@@ -70,11 +70,11 @@ fn label<'v>(labels: &'v Value, mode: &str, suffix: &str) -> Option<&'v str> {
     })
 }
 
-fn level(name: &str) -> Option<Level> {
+fn parse_level(name: &str) -> Option<Level> {
     LEVELS.iter().find(|(known, _)| *known == name).map(|(_, level)| *level)
 }
 
-fn minor(version: &str) -> Option<u32> {
+fn parse_minor(version: &str) -> Option<u32> {
     let minor = version.strip_prefix("v1.")?;
     let canonical = minor.bytes().all(|b| b.is_ascii_digit()) && (minor == "0" || !minor.starts_with('0'));
     minor.parse().ok().filter(|_| canonical)
@@ -83,9 +83,9 @@ fn minor(version: &str) -> Option<u32> {
 impl Policy {
     /// The policy of a namespace with these labels, and their errors.
     pub fn with_labels(self, labels: &Value) -> (Self, Vec<FieldError>) {
-        let (mut policy, errors) = self.overridden(labels);
+        let (mut policy, errors) = self.override_with(labels);
         // A label's enforced level also causes warnings, unless the labels set another one for them.
-        let enforced = label(labels, "enforce", "").and_then(level);
+        let enforced = label(labels, "enforce", "").and_then(parse_level);
         if label(labels, "warn", "").is_none() && enforced.is_some_and(|level| level > policy.warn.level) {
             policy.warn.level = policy.enforce.level;
             if label(labels, "warn", "-version").is_none() {
@@ -96,20 +96,20 @@ impl Policy {
     }
 
     /// An invalid level counts as the strictest one for enforcing, and as the mildest one otherwise.
-    fn overridden(self, labels: &Value) -> (Self, Vec<FieldError>) {
+    fn override_with(self, labels: &Value) -> (Self, Vec<FieldError>) {
         let mut errors = Vec::new();
-        let mut read = |mode: &str, mut standard: Standard, fallback: Level| {
+        let mut read = |mode: &str, mut standard: LevelVersion, fallback: Level| {
             let mut wrong = |suffix: &str, value: &str, detail: &str| {
                 errors.push(FieldError::invalid(format!("metadata.labels[{LABEL}{mode}{suffix}]"), value, detail));
             };
             if let Some(given) = label(labels, mode, "") {
-                standard.level = level(given).unwrap_or_else(|| {
+                standard.level = parse_level(given).unwrap_or_else(|| {
                     wrong("", given, "must be one of privileged, baseline, restricted");
                     fallback
                 });
             }
             if let Some(given) = label(labels, mode, "-version") {
-                standard.version = minor(given);
+                standard.version = parse_minor(given);
                 if standard.version.is_none() && given != "latest" {
                     wrong("-version", given, "must be \"latest\" or \"v1.x\"");
                 }
@@ -122,12 +122,12 @@ impl Policy {
         (Self { enforce, audit, warn }, errors)
     }
 
-    fn modes(&self) -> [(&'static str, Standard); 3] {
+    fn modes(&self) -> [(&'static str, LevelVersion); 3] {
         [("enforce", self.enforce), ("audit", self.audit), ("warn", self.warn)]
     }
 
     /// Describes the levels that the labels set. Returns None if the policy checks nothing or equals the default.
-    pub fn labelled(&self, default: &Policy, labels: &Value) -> Option<String> {
+    pub fn describe_labels(&self, default: &Policy, labels: &Value) -> Option<String> {
         let checked = |policy: &Policy| {
             policy.modes().into_iter().filter(|(_, one)| one.level != Level::Privileged).collect::<Vec<_>>()
         };

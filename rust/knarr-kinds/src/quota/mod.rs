@@ -11,10 +11,12 @@ mod usage;
 use std::collections::{BTreeMap, BTreeSet};
 
 use knarr_base::WallTime;
-use knarr_schema::admission::{AdmissionRequest, Count, Denied, Exceeded, Operation, Pass, Plugin, Read, Reads, all};
+use knarr_schema::admission::{
+    AdmissionRequest, Count, Denial, ExceededLimit, Operation, Pass, Plugin, Read, Reads, find_objects,
+};
 use knarr_schema::behavior::{Behavior, Claims, Cluster, Refusal};
 use knarr_schema::library::Rule;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, Scope};
 use knarr_schema::table::Row;
 use knarr_schema::{FieldError, Natives, metadata};
@@ -22,70 +24,73 @@ use knarr_value::quantity::Format;
 use knarr_value::{Map, Quantity, Str, Value};
 use serde::Deserialize;
 
-use crate::pod::{amount, base_name, is_standard_quota};
-use crate::{behavior, go_struct, list, plugin, text};
+use crate::pod::{is_standard_quota, validate_amount, validate_resource_name};
+use crate::{build_behavior, build_plugin, go_struct, list, text};
 
 pub const NATIVES: Natives = Natives {
     rules: &[
-        ("quotaAmounts", Rule::Plain(amounts)),
-        ("quotaScopes", Rule::Plain(scopes)),
-        ("sameScopes", Rule::Plain(same_scopes)),
+        ("quotaAmounts", Rule::Plain(validate_amounts)),
+        ("quotaScopes", Rule::Plain(validate_scopes)),
+        ("sameScopes", Rule::Plain(validate_scopes_unchanged)),
     ],
-    cells: &[("quota.requests", |row| shown(row, false)), ("quota.limits", |row| shown(row, true))],
-    plugins: &[("ResourceQuota", plugin::<ResourceQuota>)],
-    behaviors: &[("quota", behavior::<Quotas>)],
+    cells: &[("quota.requests", |row| usage_cell(row, false)), ("quota.limits", |row| usage_cell(row, true))],
+    plugins: &[("ResourceQuota", build_plugin::<ResourceQuota>)],
+    behaviors: &[("quota", build_behavior::<QuotaBehavior>)],
     ..Natives::NONE
 };
 
 const QUOTAS: &str = "resourcequotas";
 
 /// Checks a map of amounts by resource.
-fn amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for (name, value) in scope.value.as_map().into_iter().flatten() {
         let path = scope.path.key(name).text();
-        base_name(name, &path, errors);
+        validate_resource_name(name, &path, errors);
         if !name.contains('/') && !is_standard_quota(name) {
             errors.push(FieldError::invalid(path.clone(), &name[..], "must be a standard resource for quota"));
         }
-        amount(name, value, path, errors);
+        validate_amount(name, value, path, errors);
     }
 }
 
-const OF_PODS: &[&str] = &["cpu", "memory", "limits.cpu", "limits.memory", "requests.cpu", "requests.memory", "pods"];
-const OF_CLAIMS: &[&str] = &["persistentvolumeclaims", "requests.storage"];
-const OPPOSITES: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
+const POD_RESOURCES: &[&str] =
+    &["cpu", "memory", "limits.cpu", "limits.memory", "requests.cpu", "requests.memory", "pods"];
+const CLAIM_RESOURCES: &[&str] = &["persistentvolumeclaims", "requests.storage"];
+const CONFLICTING_SCOPES: [[&str; 2]; 2] = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
 
 /// The standard resources to which a scope applies; None: the scope does not exist.
-fn of_scope(scope: &str) -> Option<&'static [&'static str]> {
+fn scope_resources(scope: &str) -> Option<&'static [&'static str]> {
     match scope {
         "Terminating" | "NotTerminating" | "NotBestEffort" | "PriorityClass" | "CrossNamespacePodAffinity" => {
-            Some(OF_PODS)
+            Some(POD_RESOURCES)
         }
         "BestEffort" => Some(&["pods"]),
-        "VolumeAttributesClass" => Some(OF_CLAIMS),
+        "VolumeAttributesClass" => Some(CLAIM_RESOURCES),
         _ => None,
     }
 }
 
 const REPEATED_ERRORS_MAX: usize = 8;
 
-fn fits(scope: &str, resource: &str) -> bool {
-    !is_standard_quota(resource) || of_scope(scope).is_none_or(|resources| resources.contains(&resource))
+fn scope_applies_to(scope: &str, resource: &str) -> bool {
+    !is_standard_quota(resource) || scope_resources(scope).is_none_or(|resources| resources.contains(&resource))
 }
 
 /// Checks the spec: its scopes must exist, be consistent, and apply to the limited resources.
-fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let bounded: Vec<&str> = scope.get("hard").as_map().into_iter().flatten().map(|(name, _)| name.as_str()).collect();
     let mut known_fits = BTreeMap::new();
     let mut applies = |name: &str| {
-        of_scope(name).is_none()
-            || *known_fits.entry(name.to_owned()).or_insert_with(|| bounded.iter().all(|resource| fits(name, resource)))
+        scope_resources(name).is_none()
+            || *known_fits
+                .entry(name.to_owned())
+                .or_insert_with(|| bounded.iter().all(|resource| scope_applies_to(name, resource)))
     };
     let (all_scopes, path) = (scope.get("scopes"), scope.path.field("scopes"));
     let invalid = |path: String, value: &Value, detail: &str| FieldError::invalid(path, value.clone(), detail);
     let names: BTreeSet<&str> = all_scopes.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
     // Cap these errors, because they are identical and each prints the whole list.
-    for _ in names.iter().filter(|name| of_scope(name).is_none()).take(REPEATED_ERRORS_MAX) {
+    for _ in names.iter().filter(|name| scope_resources(name).is_none()).take(REPEATED_ERRORS_MAX) {
         errors.push(invalid(path.text(), all_scopes, "unsupported scope"));
     }
     for name in &names {
@@ -93,7 +98,7 @@ fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             errors.push(invalid(path.text(), all_scopes, "unsupported scope applied to resource"));
         }
     }
-    if OPPOSITES.iter().any(|pair| pair.iter().all(|name| names.contains(name))) {
+    if CONFLICTING_SCOPES.iter().any(|pair| pair.iter().all(|name| names.contains(name))) {
         errors.push(invalid(path.text(), all_scopes, "conflicting scopes"));
     }
     let selector = scope.get("scopeSelector");
@@ -104,15 +109,15 @@ fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for expression in expressions {
         let (name, operator) = (text(expression, "scopeName"), text(expression, "operator"));
         let values = expression.get("values").unwrap_or(&NULL);
-        if of_scope(name).is_none() {
+        if scope_resources(name).is_none() {
             errors.push(invalid(path.child("scopeName"), &name.into(), "unsupported scope"));
         }
         if !applies(name) && misapplied < REPEATED_ERRORS_MAX {
             misapplied += 1;
-            errors.push(invalid(path.text(), &shown_selector(expressions), "unsupported scope applied to resource"));
+            errors.push(invalid(path.text(), &format_selector(expressions), "unsupported scope applied to resource"));
         }
         let by_value = matches!(name, "PriorityClass" | "VolumeAttributesClass");
-        if !by_value && of_scope(name).is_some() && operator != "Exists" {
+        if !by_value && scope_resources(name).is_some() && operator != "Exists" {
             let detail = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
             errors.push(invalid(path.child("operator"), &operator.into(), detail));
         }
@@ -131,12 +136,12 @@ fn scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         }
     }
     let has = |name: &&str| expressions.iter().any(|expression| text(expression, "scopeName") == *name);
-    if OPPOSITES.iter().any(|pair| pair.iter().all(has)) {
+    if CONFLICTING_SCOPES.iter().any(|pair| pair.iter().all(has)) {
         errors.push(FieldError::invalid(path.text(), all_scopes.clone(), "conflicting scopes"));
     }
 }
 
-fn shown_selector(expressions: &[Value]) -> Value {
+fn format_selector(expressions: &[Value]) -> Value {
     let fields =
         [("ScopeName", "scopeName", "".into()), ("Operator", "operator", "".into()), ("Values", "values", Value::Null)];
     let mut shown = Map::new();
@@ -145,7 +150,7 @@ fn shown_selector(expressions: &[Value]) -> Value {
 }
 
 /// Checks the scopes on update: they must not change, except for their order.
-fn same_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_scopes_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let set = |value: &Value| -> BTreeSet<Str> {
         value.as_list().unwrap_or(&[]).iter().filter_map(|one| Some(Str::from(one.as_str()?))).collect()
     };
@@ -155,7 +160,7 @@ fn same_scopes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// `pods: 1/3, ...` for the resources whose names begin with `limits.`, or for all others.
-fn shown(row: &Row<'_>, limits: bool) -> Value {
+fn usage_cell(row: &Row<'_>, limits: bool) -> Value {
     let map = |field: &str| row.object.path(&["status", field]).and_then(Value::as_map);
     let mut hard: Vec<(&Str, &Value)> = map("hard").into_iter().flatten().collect();
     hard.sort_by_key(|(name, _)| *name);
@@ -167,28 +172,28 @@ fn shown(row: &Row<'_>, limits: bool) -> Value {
 }
 
 /// The hard limits of a quota, by resource.
-fn bounds(quota: &Value) -> impl Iterator<Item = (&Str, Quantity)> {
+fn hard_limits(quota: &Value) -> impl Iterator<Item = (&Str, Quantity)> {
     let hard = quota.path(&["spec", "hard"]).and_then(Value::as_map).into_iter().flatten();
     hard.filter_map(|(name, value)| Some((name, Quantity::parse(value.as_str()?).ok()?)))
 }
 
-fn counters_of(quota: &Value) -> String {
+fn counter_prefix(quota: &Value) -> String {
     format!("quota/{}/{}/", metadata::text(quota, "namespace"), metadata::text(quota, "uid"))
 }
 
 /// An amount in the unit of the counters. Resources with fractions are counted in thousandths.
-fn counted(resource: &str, quantity: &Quantity) -> i64 {
-    if is_fine(resource) { quantity.as_milli() } else { quantity.as_i64_ceil() }
+fn to_counter_units(resource: &str, quantity: &Quantity) -> i64 {
+    if is_fractional(resource) { quantity.as_milli() } else { quantity.as_i64_ceil() }
 }
 
-fn is_fine(resource: &str) -> bool {
+fn is_fractional(resource: &str) -> bool {
     matches!(resource, "cpu" | "requests.cpu" | "limits.cpu")
 }
 
 /// The inverse of [`to_counter_units`], in the same format as the limit.
-fn written(resource: &str, amount: i64, bound: &Quantity) -> String {
+fn format_counter(resource: &str, amount: i64, bound: &Quantity) -> String {
     let quantity = match bound.format() {
-        _ if is_fine(resource) => Quantity::milli(amount),
+        _ if is_fractional(resource) => Quantity::milli(amount),
         Format::BinarySi => Quantity::bytes(amount),
         _ => Quantity::new(amount),
     };
@@ -196,9 +201,9 @@ fn written(resource: &str, amount: i64, bound: &Quantity) -> String {
 }
 
 #[derive(Deserialize)]
-struct Quotas {}
+struct QuotaBehavior {}
 
-impl Behavior for Quotas {
+impl Behavior for QuotaBehavior {
     /// Delete the counters of resources that are no longer limited, because they would become outdated. A quota that
     /// selects other objects has to start counting again.
     fn allocate(
@@ -210,32 +215,32 @@ impl Behavior for Quotas {
     ) -> Result<Claims, Refusal> {
         let Some(old) = old.filter(|_| subresource.is_empty()) else { return Ok(Claims::default()) };
         let selector = |quota: &Value| quota.path(&["spec", "scopeSelector"]).cloned().unwrap_or_default();
-        let all = !same(&selector(new), &selector(old));
-        let bounded: BTreeSet<&str> = bounds(new).map(|(name, _)| name.as_str()).collect();
-        let prefix = counters_of(old);
-        let stale = cluster.held(&prefix).into_iter().filter(|name| all || !bounded.contains(&name[..]));
+        let all = !semantic_eq(&selector(new), &selector(old));
+        let bounded: BTreeSet<&str> = hard_limits(new).map(|(name, _)| name.as_str()).collect();
+        let prefix = counter_prefix(old);
+        let stale = cluster.reserved_keys(&prefix).into_iter().filter(|name| all || !bounded.contains(&name[..]));
         Ok(Claims { release: stale.map(|name| prefix.clone() + &name).collect(), ..Claims::default() })
     }
 
     fn release(&self, cluster: &dyn Cluster, quota: &Value) -> Claims {
-        let prefix = counters_of(quota);
-        let held = cluster.held(&prefix).into_iter().map(|name| prefix.clone() + &name);
+        let prefix = counter_prefix(quota);
+        let held = cluster.reserved_keys(&prefix).into_iter().map(|name| prefix.clone() + &name);
         Claims { release: held.collect(), ..Claims::default() }
     }
 
-    fn tells_counters(&self) -> bool {
+    fn reports_counters(&self) -> bool {
         true
     }
 
     fn counters(&self, quota: &Value) -> Vec<String> {
-        let prefix = counters_of(quota);
-        bounds(quota).map(|(name, _)| format!("{prefix}{name}")).collect()
+        let prefix = counter_prefix(quota);
+        hard_limits(quota).map(|(name, _)| format!("{prefix}{name}")).collect()
     }
 
-    fn tell(&self, quota: &mut Value, counters: &[i64]) {
-        let used: Map = bounds(quota)
+    fn report_counters(&self, quota: &mut Value, counters: &[i64]) {
+        let used: Map = hard_limits(quota)
             .zip(counters)
-            .map(|((name, bound), amount)| (name.clone(), Value::from(written(name, *amount, &bound))))
+            .map(|((name, bound), amount)| (name.clone(), Value::from(format_counter(name, *amount, &bound))))
             .collect();
         let hard = quota.path(&["spec", "hard"]).cloned().unwrap_or_default();
         let mut status = Map::new();
@@ -265,12 +270,12 @@ impl Plugin for ResourceQuota {
     }
 
     /// If a quota limits cpu or memory, each container must specify it.
-    fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denied> {
+    fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !usage::is_constrained(request, pod) {
             return Ok(());
         }
-        for quota in all(reads, QUOTAS).filter(|quota| usage::selects(quota, request, pod)) {
-            let missing = usage::missing(pod, bounds(quota).map(|(name, _)| name.as_str()));
+        for quota in find_objects(reads, QUOTAS).filter(|quota| usage::selects(quota, request, pod)) {
+            let missing = usage::describe_missing(pod, hard_limits(quota).map(|(name, _)| name.as_str()));
             if !missing.is_empty() {
                 let name = metadata::name(quota);
                 return Err(request.forbidden(pod, format!("failed quota: {name}: must specify {missing}")));
@@ -280,20 +285,34 @@ impl Plugin for ResourceQuota {
     }
 
     fn counts(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<Count> {
-        counts_of(request, object, reads, || usage::of(request, object))
+        counts_of(request, object, reads, || usage::compute(request, object))
     }
 
-    fn lapsed(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>, now: WallTime) -> Vec<Count> {
-        counts_of(request, pod, reads, || usage::lapsed(pod, now))
+    fn expired_counts(
+        &self,
+        request: &AdmissionRequest<'_>,
+        pod: &Value,
+        reads: Reads<'_>,
+        now: WallTime,
+    ) -> Vec<Count> {
+        counts_of(request, pod, reads, || usage::expired_usage(pod, now))
     }
 
     /// Kubernetes reports one quota, with all of its exceeded limits.
-    fn exceeded(&self, request: &AdmissionRequest<'_>, object: &Value, full: &[Exceeded], reads: Reads<'_>) -> Denied {
-        let first =
-            all(reads, QUOTAS).map(|quota| (quota, exceeded_of(quota, full))).find(|(_, lines)| !lines.is_empty());
+    fn exceeded(
+        &self,
+        request: &AdmissionRequest<'_>,
+        object: &Value,
+        full: &[ExceededLimit],
+        reads: Reads<'_>,
+    ) -> Denial {
+        let first = find_objects(reads, QUOTAS)
+            .map(|quota| (quota, exceeded_limits(quota, full)))
+            .find(|(_, lines)| !lines.is_empty());
         let Some((quota, lines)) = first else { return request.forbidden(object, "exceeded quota") };
-        let show = |amount: fn(&Exceeded) -> i64| {
-            let parts = lines.iter().map(|(name, bound, one)| format!("{name}={}", written(name, amount(one), bound)));
+        let show = |amount: fn(&ExceededLimit) -> i64| {
+            let parts =
+                lines.iter().map(|(name, bound, one)| format!("{name}={}", format_counter(name, amount(one), bound)));
             parts.collect::<Vec<_>>().join(",")
         };
         let (requested, used, limited) = (show(|one| one.add), show(|one| one.used), show(|one| one.max));
@@ -308,7 +327,7 @@ fn counts_of(
     request: &AdmissionRequest<'_>,
     object: &Value,
     reads: Reads<'_>,
-    taken: impl FnOnce() -> usage::Taken,
+    taken: impl FnOnce() -> usage::Usage,
 ) -> Vec<Count> {
     // A deleted quota deletes its counters.
     let goes = |quota: &Value| {
@@ -317,7 +336,7 @@ fn counts_of(
             && metadata::name(quota) == request.name
     };
     let quotas: Vec<&Value> =
-        all(reads, QUOTAS).filter(|quota| !goes(quota) && usage::selects(quota, request, object)).collect();
+        find_objects(reads, QUOTAS).filter(|quota| !goes(quota) && usage::selects(quota, request, object)).collect();
     if quotas.is_empty() {
         return Vec::new();
     }
@@ -325,20 +344,20 @@ fn counts_of(
     // A status reports what has already happened, so it is counted but never refused.
     let enforced = request.subresource != "status";
     let counts = quotas.into_iter().flat_map(|quota| {
-        bounds(quota).filter_map(move |(name, bound)| {
+        hard_limits(quota).filter_map(move |(name, bound)| {
             let amount = *taken.get(name.as_str())?;
-            let counter = format!("{}{name}", counters_of(quota));
-            Some(Count { counter, amount, max: if enforced { counted(name, &bound) } else { i64::MAX } })
+            let counter = format!("{}{name}", counter_prefix(quota));
+            Some(Count { counter, amount, max: if enforced { to_counter_units(name, &bound) } else { i64::MAX } })
         })
     });
     counts.collect()
 }
 
 /// The limits of a quota that a write would exceed, by name.
-fn exceeded_of<'v>(quota: &'v Value, full: &'v [Exceeded]) -> Vec<(&'v Str, Quantity, &'v Exceeded)> {
-    let prefix = counters_of(quota);
+fn exceeded_limits<'v>(quota: &'v Value, full: &'v [ExceededLimit]) -> Vec<(&'v Str, Quantity, &'v ExceededLimit)> {
+    let prefix = counter_prefix(quota);
     let of = |name: &Str| full.iter().find(|one| one.counter.strip_prefix(&prefix) == Some(name.as_str()));
-    let mut found: Vec<_> = bounds(quota).filter_map(|(name, bound)| Some((name, bound, of(name)?))).collect();
+    let mut found: Vec<_> = hard_limits(quota).filter_map(|(name, bound)| Some((name, bound, of(name)?))).collect();
     found.sort_by_key(|(name, ..)| *name);
     found
 }

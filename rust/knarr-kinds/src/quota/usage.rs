@@ -15,12 +15,12 @@ use knarr_value::time::Timestamp;
 use crate::{list, text};
 
 /// Usage by quota resource name: cpu in millicores, everything else in whole units.
-pub type Taken = BTreeMap<String, i64>;
+pub type Usage = BTreeMap<String, i64>;
 
 /// The number of devices charged for a request with allocation mode `All`.
 const DEVICES_MAX: i64 = 32;
-const OF_STORAGE_CLASS: &str = ".storageclass.storage.k8s.io/";
-const OF_DEVICE_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+const STORAGE_CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
+const DEVICE_CLASS_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
 
 /// Whether a write can change what quotas count. Most writes of pods only change their status.
 pub fn may_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
@@ -35,14 +35,16 @@ pub fn may_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
                     || has_deadline(old) != has_deadline(object)
             }
             "persistentvolumeclaims" if attributes_classes(old) != attributes_classes(object) => true,
-            "services" | "persistentvolumeclaims" | "resourceclaims" => of(request, old) != of(request, object),
+            "services" | "persistentvolumeclaims" | "resourceclaims" => {
+                compute(request, old) != compute(request, object)
+            }
             _ => false,
         },
     }
 }
 
-pub fn of(request: &AdmissionRequest<'_>, object: &Value) -> Taken {
-    let mut taken = Taken::new();
+pub fn compute(request: &AdmissionRequest<'_>, object: &Value) -> Usage {
+    let mut taken = Usage::new();
     let count = match request.group {
         "" => format!("count/{}", request.resource),
         group => format!("count/{}.{group}", request.resource),
@@ -51,13 +53,13 @@ pub fn of(request: &AdmissionRequest<'_>, object: &Value) -> Taken {
     let spec = object.get("spec").unwrap_or(&NULL);
     match (request.group, request.resource) {
         ("", "pods") if has_ended(object) => {}
-        ("", "pods") => pod(spec, &mut taken),
-        ("", "services") => service(spec, &mut taken),
-        ("", "persistentvolumeclaims") => claim(object, spec, &mut taken),
+        ("", "pods") => add_pod(spec, &mut taken),
+        ("", "services") => add_service(spec, &mut taken),
+        ("", "persistentvolumeclaims") => add_claim(object, spec, &mut taken),
         ("", name @ ("configmaps" | "secrets" | "replicationcontrollers" | "resourcequotas")) => {
             taken.insert(name.to_owned(), 1);
         }
-        ("resource.k8s.io", "resourceclaims") => devices(spec, &mut taken),
+        ("resource.k8s.io", "resourceclaims") => add_devices(spec, &mut taken),
         _ => {}
     }
     taken
@@ -65,13 +67,13 @@ pub fn of(request: &AdmissionRequest<'_>, object: &Value) -> Taken {
 
 /// The usage that a pod stuck in deletion releases, because its node may be lost: everything but its object count. As
 /// in Kubernetes, this happens one grace period after the deletionTimestamp.
-pub fn lapsed(pod_object: &Value, now: WallTime) -> Taken {
+pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     let deleted = Timestamp::parse(pod_object.str_at(&["metadata", "deletionTimestamp"]));
     let grace = pod_object.path(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);
     let end = deleted.into_iter().zip(grace).map(|(at, grace)| at.seconds.saturating_add(grace)).next();
-    let mut taken = Taken::new();
+    let mut taken = Usage::new();
     if !has_ended(pod_object) && end.is_some_and(|end| now.0 > end.saturating_mul(1_000_000)) {
-        pod(pod_object.get("spec").unwrap_or(&NULL), &mut taken);
+        add_pod(pod_object.get("spec").unwrap_or(&NULL), &mut taken);
     }
     taken
 }
@@ -94,7 +96,7 @@ fn has_deadline(pod: &Value) -> bool {
     pod.path(&["spec", "activeDeadlineSeconds"]).and_then(Value::as_i64).is_some()
 }
 
-fn pod(spec: &Value, taken: &mut Taken) {
+fn add_pod(spec: &Value, taken: &mut Usage) {
     taken.insert("pods".into(), 1);
     let requests = pod_requests(spec, (0, 0));
     let basic = |of: &Resources| [("cpu", of.milli_cpu), ("memory", of.memory), ("ephemeral-storage", of.storage)];
@@ -113,7 +115,7 @@ fn pod(spec: &Value, taken: &mut Taken) {
     }
 }
 
-fn service(spec: &Value, taken: &mut Taken) {
+fn add_service(spec: &Value, taken: &mut Usage) {
     let ports = list(spec, "ports");
     let balanced = text(spec, "type") == "LoadBalancer";
     let given = || ports.iter().filter(|port| port.get("nodePort").and_then(Value::as_i64).unwrap_or(0) != 0).count();
@@ -127,7 +129,7 @@ fn service(spec: &Value, taken: &mut Taken) {
     taken.insert("services.nodeports".into(), on_nodes as i64);
 }
 
-fn claim(object: &Value, spec: &Value, taken: &mut Taken) {
+fn add_claim(object: &Value, spec: &Value, taken: &mut Usage) {
     let storage = |place: Option<&Value>| place.map_or(0, |value| amount(value, false));
     let asked = storage(spec.path(&["resources", "requests", "storage"]));
     let size = asked.max(storage(object.path(&["status", "allocatedResources", "storage"])));
@@ -138,22 +140,22 @@ fn claim(object: &Value, spec: &Value, taken: &mut Taken) {
     for (name, amount) in [("persistentvolumeclaims", 1), ("requests.storage", size)] {
         taken.insert(name.into(), amount);
         if !class.is_empty() {
-            taken.insert(format!("{class}{OF_STORAGE_CLASS}{name}"), amount);
+            taken.insert(format!("{class}{STORAGE_CLASS_INFIX}{name}"), amount);
         }
     }
 }
 
 /// The devices that a claim may get, by class; if requests are alternatives, the largest counts.
-fn devices(spec: &Value, taken: &mut Taken) {
+fn add_devices(spec: &Value, taken: &mut Usage) {
     let count = |request: &Value| match text(request, "allocationMode") {
         "All" => DEVICES_MAX,
         _ => request.get("count").and_then(Value::as_i64).unwrap_or(0),
     };
     for request in spec.path(&["devices", "requests"]).and_then(Value::as_list).unwrap_or(&[]) {
-        let mut most = Taken::new();
+        let mut most = Usage::new();
         let exactly = request.get("exactly").into_iter();
         for one in exactly.chain(list(request, "firstAvailable")) {
-            let devices = most.entry(format!("{}{OF_DEVICE_CLASS}", text(one, "deviceClassName"))).or_default();
+            let devices = most.entry(format!("{}{DEVICE_CLASS_SUFFIX}", text(one, "deviceClassName"))).or_default();
             *devices = count(one).max(*devices);
         }
         for (class, devices) in most {
@@ -169,15 +171,15 @@ pub fn selects(quota: &Value, request: &AdmissionRequest<'_>, object: &Value) ->
     let scopes = list(spec, "scopes").iter().filter_map(Value::as_str);
     let expressions = list(spec.get("scopeSelector").unwrap_or(&NULL), "matchExpressions");
     let is_in = |scope: &str, expression: &Value| match request.resource {
-        "pods" => pod_is_in(scope, expression, object.get("spec").unwrap_or(&NULL)),
-        "persistentvolumeclaims" => scope == "VolumeAttributesClass" && claim_is_in(expression, object),
+        "pods" => pod_matches_scope(scope, expression, object.get("spec").unwrap_or(&NULL)),
+        "persistentvolumeclaims" => scope == "VolumeAttributesClass" && claim_matches_scope(expression, object),
         _ => false,
     };
     scopes.into_iter().all(|scope| is_in(scope, &NULL))
         && expressions.iter().all(|expression| is_in(text(expression, "scopeName"), expression))
 }
 
-fn pod_is_in(scope: &str, expression: &Value, spec: &Value) -> bool {
+fn pod_matches_scope(scope: &str, expression: &Value, spec: &Value) -> bool {
     let deadline = spec.get("activeDeadlineSeconds").and_then(Value::as_i64).is_some();
     match scope {
         "Terminating" => deadline,
@@ -185,7 +187,7 @@ fn pod_is_in(scope: &str, expression: &Value, spec: &Value) -> bool {
         "BestEffort" => class(spec) == "BestEffort",
         "NotBestEffort" => class(spec) != "BestEffort",
         "PriorityClass" => matches(expression, text(spec, "priorityClassName")),
-        "CrossNamespacePodAffinity" => reaches_out(spec),
+        "CrossNamespacePodAffinity" => has_cross_namespace_affinity(spec),
         _ => false,
     }
 }
@@ -211,13 +213,13 @@ fn attributes_classes(claim: &Value) -> BTreeSet<&str> {
     places.map(|place| claim.str_at(place)).into_iter().filter(|name| !name.is_empty()).collect()
 }
 
-fn claim_is_in(expression: &Value, claim: &Value) -> bool {
+fn claim_matches_scope(expression: &Value, claim: &Value) -> bool {
     let names = attributes_classes(claim);
     if names.is_empty() { matches(expression, "") } else { names.into_iter().any(|name| matches(expression, name)) }
 }
 
 /// Whether a pod has affinity terms that refer to other namespaces.
-fn reaches_out(spec: &Value) -> bool {
+fn has_cross_namespace_affinity(spec: &Value) -> bool {
     let affinity = spec.get("affinity").unwrap_or(&NULL);
     let out = |term: &Value| !list(term, "namespaces").is_empty() || term.get("namespaceSelector").is_some();
     ["podAffinity", "podAntiAffinity"].iter().filter_map(|kind| affinity.get(kind)).any(|terms| {
@@ -230,7 +232,7 @@ fn reaches_out(spec: &Value) -> bool {
 
 /// The cpu and memory limits of a quota that containers do not specify: `limits.cpu for: a,b; memory for: b`. With
 /// pod-level resources, the containers need not specify them.
-pub fn missing<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
+pub fn describe_missing<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
     let spec = pod.get("spec").unwrap_or(&NULL);
     if ["requests", "limits"].iter().any(|which| amounts(spec, which).next().is_some()) {
         return String::new();

@@ -56,7 +56,7 @@ fn port_key(port: i64) -> String {
     format!("{PORT_PREFIX}{port}")
 }
 
-fn kind_of(service: &Value) -> &str {
+fn service_type(service: &Value) -> &str {
     match service.str_at(&["spec", "type"]) {
         "" => "ClusterIP",
         other => other,
@@ -64,12 +64,12 @@ fn kind_of(service: &Value) -> &str {
 }
 
 pub fn may_have_node_ports(service: &Value) -> bool {
-    matches!(kind_of(service), "NodePort" | "LoadBalancer")
+    matches!(service_type(service), "NodePort" | "LoadBalancer")
 }
 
 /// Whether a port without a node port gets one.
 pub fn needs_node_ports(service: &Value) -> bool {
-    match kind_of(service) {
+    match service_type(service) {
         "NodePort" => true,
         "LoadBalancer" => {
             service.path(&["spec", "allocateLoadBalancerNodePorts"]).and_then(Value::as_bool).unwrap_or(true)
@@ -80,7 +80,7 @@ pub fn needs_node_ports(service: &Value) -> bool {
 
 /// Whether a load balancer checks each node for endpoints, on a separate port.
 pub fn needs_health_check(service: &Value) -> bool {
-    kind_of(service) == "LoadBalancer" && service.str_at(&["spec", "externalTrafficPolicy"]) == "Local"
+    service_type(service) == "LoadBalancer" && service.str_at(&["spec", "externalTrafficPolicy"]) == "Local"
 }
 
 fn health_check(service: &Value) -> i64 {
@@ -96,7 +96,7 @@ pub fn node_port(port: &Value) -> i64 {
 }
 
 /// Every key that a Service has allocated.
-fn held(service: &Value) -> BTreeSet<String> {
+fn allocated_keys(service: &Value) -> BTreeSet<String> {
     let mut keys = BTreeSet::new();
     if let Ok(address) = service.str_at(&["spec", "clusterIP"]).parse::<Ipv4Addr>() {
         keys.insert(ip_key(address));
@@ -123,10 +123,10 @@ impl Behavior for Services {
         if !subresource.is_empty() {
             return Ok(Claims::default());
         }
-        let has = old.map(held).unwrap_or_default();
+        let has = old.map(allocated_keys).unwrap_or_default();
         let holder = format!("{}/{}", metadata::text(new, "namespace"), metadata::name(new));
-        let mut work = Work { of: self, cluster, has: &has, claims: Claims { holder, ..Claims::default() } };
-        if kind_of(new) != "ExternalName" {
+        let mut work = Allocation { of: self, cluster, has: &has, claims: Claims { holder, ..Claims::default() } };
+        if service_type(new) != "ExternalName" {
             work.address(new)?;
         }
         if may_have_node_ports(new) {
@@ -135,18 +135,18 @@ impl Behavior for Services {
         if needs_health_check(new) {
             work.health_check(new)?;
         }
-        work.claims.release = has.difference(&held(new)).cloned().collect();
+        work.claims.release = has.difference(&allocated_keys(new)).cloned().collect();
         work.check_shares(metadata::text(new, "namespace"))?;
         Ok(work.claims)
     }
 
     fn release(&self, _: &dyn Cluster, service: &Value) -> Claims {
-        Claims { release: held(service), ..Claims::default() }
+        Claims { release: allocated_keys(service), ..Claims::default() }
     }
 }
 
 /// The allocation of one Service.
-struct Work<'a> {
+struct Allocation<'a> {
     of: &'a Services,
     cluster: &'a dyn Cluster,
     /// What it has already allocated.
@@ -154,7 +154,7 @@ struct Work<'a> {
     claims: Claims,
 }
 
-impl Work<'_> {
+impl Allocation<'_> {
     fn is_taken(&self, key: &str) -> bool {
         self.claims.take.contains(key) || self.cluster.holder(key).is_some()
     }
@@ -190,7 +190,7 @@ impl Work<'_> {
     }
 
     fn exceeds_share(&self, namespace: &str, prefix: &str, size: usize) -> bool {
-        let allocated = self.cluster.held(prefix);
+        let allocated = self.cluster.reserved_keys(prefix);
         let growth = self.growth(prefix);
         let share = (size.saturating_sub(allocated.len() + growth) * SHARE_FACTOR).max(SHARE_MIN);
         let holders = allocated.iter().filter_map(|value| self.cluster.holder(&format!("{prefix}{value}")));
@@ -215,7 +215,7 @@ impl Work<'_> {
         // A headless Service without a selector may have endpoints of any family (defaultOnWriteFamilies).
         let any = asked == "None" && service.path(&["spec", "selector"]).is_none_or(Value::is_empty);
         if !any {
-            single_stack(service)?;
+            require_single_stack(service)?;
         }
         let given = if asked == "None" {
             asked
@@ -262,8 +262,8 @@ impl Work<'_> {
 
     /// The cluster's own range and those of ServiceCIDRs.
     fn ranges(&self) -> Vec<Network> {
-        let held = self.cluster.held(service_cidr::HELD).into_iter();
-        let others = held.filter_map(|key| service_cidr::range(key.rsplit_once('/')?.0));
+        let held = self.cluster.reserved_keys(service_cidr::KEY_PREFIX).into_iter();
+        let others = held.filter_map(|key| service_cidr::parse_range(key.rsplit_once('/')?.0));
         [self.of.service_cidr].into_iter().chain(others).collect()
     }
 
@@ -366,7 +366,7 @@ impl Work<'_> {
 }
 
 /// Errors: a Service requests the family for which this cluster has no range, IPv6.
-fn single_stack(service: &Value) -> Result<(), Refusal> {
+fn require_single_stack(service: &Value) -> Result<(), Refusal> {
     let spec = |field: &str| service.path(&["spec", field]).unwrap_or(&Value::Null);
     let listed = |field| spec(field).as_list().unwrap_or(&[]).iter().map(|one| one.as_str().unwrap_or("")).enumerate();
     let mut errors = Vec::new();

@@ -1,6 +1,6 @@
 //! DenyServiceExternalIPs: an admission plugin that lets Services keep or drop their `externalIPs`, but not get new ones.
 
-use knarr_schema::admission::{AdmissionRequest, Denied, Operation, Plugin, Reads};
+use knarr_schema::admission::{AdmissionRequest, Denial, Operation, Plugin, Reads};
 use knarr_value::Value;
 use serde::Deserialize;
 
@@ -13,7 +13,7 @@ fn external_ips(service: &Value) -> &[Value] {
 }
 
 impl Plugin for Deny {
-    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, _reads: Reads<'_>) -> Result<(), Denied> {
+    fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, _reads: Reads<'_>) -> Result<(), Denial> {
         if request.operation == Operation::Delete || !request.subresource.is_empty() {
             return Ok(());
         }

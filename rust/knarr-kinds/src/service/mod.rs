@@ -11,7 +11,7 @@ use knarr_schema::table::Row;
 use knarr_schema::table::cells::{list, none_if_empty, number};
 use knarr_value::Value;
 
-use crate::behavior;
+use crate::build_behavior;
 
 pub use allocation::ip_key;
 
@@ -24,7 +24,7 @@ pub const NATIVES: Natives = Natives {
         ("servicePortTwice", Rule::Plain(rules::port_twice)),
         ("sourceRanges", Rule::Plain(rules::source_ranges)),
         ("sourceRangeList", Rule::Plain(rules::source_range_list)),
-        ("ipWarnings", Rule::Plain(crate::addresses::ip_warnings)),
+        ("ipWarnings", Rule::Plain(crate::addresses::warn_about_ip_field)),
         ("serviceWarnings", Rule::Plain(rules::warnings)),
     ],
     steps: &[("serviceType", prepare::changed_type), ("serviceClusterIPs", prepare::cluster_ips)],
@@ -33,8 +33,8 @@ pub const NATIVES: Natives = Natives {
         ("service.externalIP", service_external_ip),
         ("service.ports", service_ports),
     ],
-    plugins: &[("DenyServiceExternalIPs", crate::plugin::<external_ips::Deny>)],
-    behaviors: &[("service", behavior::<allocation::Services>)],
+    plugins: &[("DenyServiceExternalIPs", crate::build_plugin::<external_ips::Deny>)],
+    behaviors: &[("service", build_behavior::<allocation::Services>)],
     ..Natives::NONE
 };
 

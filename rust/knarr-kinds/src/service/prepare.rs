@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use knarr_schema::prepare::put;
-use knarr_schema::rules::immutable::same;
+use knarr_schema::prepare::set_or_remove;
+use knarr_schema::rules::immutable::semantic_eq;
 use knarr_schema::rules::{NULL, is_unset};
 use knarr_value::Value;
 
@@ -15,7 +15,7 @@ fn has_cluster_ip(service: &Value) -> bool {
     service.str_at(&["spec", "type"]) != "ExternalName"
 }
 
-fn is_balanced(service: &Value) -> bool {
+fn is_load_balancer(service: &Value) -> bool {
     service.str_at(&["spec", "type"]) == "LoadBalancer"
 }
 
@@ -29,7 +29,7 @@ fn field<'v>(service: &'v Value, name: &str) -> &'v Value {
 
 /// Null removes the field.
 fn set(service: &mut Value, name: &str, value: Value) {
-    put(service, &["spec".into(), name.into()], value);
+    set_or_remove(service, &["spec".into(), name.into()], value);
 }
 
 fn node_ports(service: &Value) -> BTreeSet<i64> {
@@ -49,20 +49,20 @@ pub fn changed_type(service: &mut Value, old: Option<&Value>) {
         (&["clusterIP", "clusterIPs"], has_cluster_ip),
         (&["ipFamilies"], has_cluster_ip),
         (&["ipFamilyPolicy"], has_cluster_ip),
-        (&["allocateLoadBalancerNodePorts"], is_balanced),
-        (&["loadBalancerClass"], is_balanced),
+        (&["allocateLoadBalancerNodePorts"], is_load_balancer),
+        (&["loadBalancerClass"], is_load_balancer),
         (&["healthCheckNodePort"], needs_health_check),
         (&["externalTrafficPolicy"], is_external),
     ];
     for (names, has) in DEPENDENT {
-        if has(old) && !has(service) && names.iter().all(|name| same(field(service, name), field(old, name))) {
+        if has(old) && !has(service) && names.iter().all(|name| semantic_eq(field(service, name), field(old, name))) {
             names.iter().for_each(|name| set(service, name, Value::Null));
         }
     }
     if may_have_node_ports(old) && !may_have_node_ports(service) && node_ports(service).is_subset(&node_ports(old)) {
         ports_mut(service).for_each(|port| drop(port.remove_path(&["nodePort"])));
     }
-    if !is_balanced(service) {
+    if !is_load_balancer(service) {
         service.remove_path(&["status", "loadBalancer", "ingress"]);
     }
 }
@@ -79,7 +79,7 @@ pub fn cluster_ips(service: &mut Value, old: Option<&Value>) {
         if is_unset(field(service, "clusterIPs")) {
             set(service, "clusterIPs", field(old, "clusterIPs").clone());
         }
-    } else if same(field(service, "clusterIPs"), field(old, "clusterIPs")) {
+    } else if semantic_eq(field(service, "clusterIPs"), field(old, "clusterIPs")) {
         set(service, "clusterIPs", if address.is_null() { address } else { Value::List(vec![address]) });
     }
 }

@@ -14,7 +14,7 @@ fn texts<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     list.iter().map(|v| v.as_str().unwrap_or("")).collect()
 }
 
-fn headless(ips: &[&str]) -> bool {
+fn is_headless(ips: &[&str]) -> bool {
     ips == ["None"]
 }
 
@@ -91,7 +91,7 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let detail = "must be 'RequireDualStack' or 'PreferDualStack' when multiple IP families are specified";
         errors.push(FieldError::invalid(scope.path.child("ipFamilyPolicy"), "SingleStack", detail));
     }
-    if headless(&ips) {
+    if is_headless(&ips) {
         return;
     }
     for (index, (ip, family)) in ips.iter().zip(&families).enumerate() {
@@ -109,12 +109,12 @@ pub fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         return;
     }
     let (new_ips, old_ips) = (texts(new, "clusterIPs"), texts(old, "clusterIPs"));
-    let was_headless = headless(&old_ips);
-    if !(was_headless && headless(&new_ips)) {
-        kept(scope, "clusterIPs", &new_ips, &old_ips, "clusterIP", errors);
+    let was_headless = is_headless(&old_ips);
+    if !(was_headless && is_headless(&new_ips)) {
+        check_unchanged(scope, "clusterIPs", &new_ips, &old_ips, "clusterIP", errors);
     }
-    if was_headless == headless(&new_ips) && !was_headless {
-        kept(scope, "ipFamilies", &texts(new, "ipFamilies"), &texts(old, "ipFamilies"), "ipFamily", errors);
+    if was_headless == is_headless(&new_ips) && !was_headless {
+        check_unchanged(scope, "ipFamilies", &texts(new, "ipFamilies"), &texts(old, "ipFamilies"), "ipFamily", errors);
     }
     let class = |spec: &Value| spec.get("loadBalancerClass").cloned().unwrap_or_default();
     let balanced = text(new, "type") == "LoadBalancer" && text(old, "type") == "LoadBalancer";
@@ -164,7 +164,14 @@ pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn kept(scope: &Scope<'_>, field: &str, new: &[&str], old: &[&str], word: &str, errors: &mut Vec<FieldError>) {
+fn check_unchanged(
+    scope: &Scope<'_>,
+    field: &str,
+    new: &[&str],
+    old: &[&str],
+    word: &str,
+    errors: &mut Vec<FieldError>,
+) {
     let path = scope.path.field(field);
     let shown = scope.value.get(field).cloned().unwrap_or(Value::List(Vec::new()));
     let mut fail = |index: usize, detail: String| {

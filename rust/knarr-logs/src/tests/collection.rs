@@ -181,7 +181,7 @@ fn no_line_is_lost_or_stored_twice_across_rotations_and_crashes() {
                     rotations += 1;
                     rotate(&file, rotations);
                 }
-                2..=5 => drop(node.store.turn(&path, Chance::More)),
+                2..=5 => drop(node.store.collect_turn(&path, ReadMode::Repeatable)),
                 6 => node.restart(),
                 7 => {
                     let segment = node.segments().pop().unwrap();
@@ -255,7 +255,7 @@ fn lines_wait_in_their_file_while_the_store_cannot_be_written() {
     };
     block();
     node.print(&path, ["one", "two"]);
-    assert!(node.store.turn(&path, Chance::More).unwrap_err().to_string().contains("No space left"));
+    assert!(node.store.collect_turn(&path, ReadMode::Repeatable).unwrap_err().to_string().contains("No space left"));
     fs::rename(&aside, &segment).unwrap();
     assert_eq!(node.messages(), ["one", "two"]);
 

@@ -17,7 +17,7 @@ use knarr_value::time::Timestamp;
 use serde_json::Value;
 
 use crate::line::{NANOS_PER_SECOND, now};
-use crate::tail::Chance;
+use crate::tail::ReadMode;
 use crate::{Filter, Format, Options, Query, Search, Source, Store};
 
 const DAY: i64 = 86_400 * NANOS_PER_SECOND;
@@ -70,7 +70,7 @@ impl Node {
 
     fn collect(&self) {
         for (path, _) in self.store.logs(|_, _| true) {
-            while self.store.turn(&path, Chance::More).unwrap_or(false) {}
+            while self.store.collect_turn(&path, ReadMode::Repeatable).unwrap_or(false) {}
         }
     }
 

@@ -9,7 +9,7 @@ use crate::backlog::Backlog;
 use crate::export::{Encoding, Export, VictoriaLogsQuery};
 use crate::line::Span;
 use crate::losses::Losses;
-use crate::segment::{Loaded, Segment, SegmentId};
+use crate::segment::{LoadResult, Segment, SegmentId};
 use crate::{Labels, Progress, Reason};
 
 fn noisy(number: usize) -> Source {
@@ -70,7 +70,7 @@ fn the_uncut_labels_of_an_earlier_release_stay_on_disk_and_still_select() {
     node.remove(&path);
     let (file, directory) = (node.segments().remove(0), node.root.join("store"));
     let id = SegmentId::parse(file.file_name().unwrap().to_str().unwrap()).unwrap();
-    let Ok(Loaded::Intact { segment, mut preamble, .. }) = Segment::load(&directory, id, "a") else { panic!() };
+    let Ok(LoadResult::Intact { segment, mut preamble, .. }) = Segment::load(&directory, id, "a") else { panic!() };
     let blocks = fs::read(&file).unwrap().split_off(segment.start as usize);
     (preamble.source, preamble.first_line) = (Arc::new(Source { labels: large_labels(1), ..source("web") }), 0);
     Segment::create(&directory, id, &preamble).unwrap();
@@ -137,7 +137,7 @@ fn namespaces_take_turns_at_the_collector() {
             turns.push(path.display().to_string());
             Ok(true)
         };
-        backlog.round(turn).unwrap();
+        backlog.run_round(turn).unwrap();
     }
     assert_eq!(turns, ["noisy-0", "web", "noisy-1", "web", "noisy-0", "web"]);
 }

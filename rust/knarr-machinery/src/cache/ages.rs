@@ -10,30 +10,35 @@ use knarr_base::Revision;
 use parking_lot::Mutex;
 
 /// Seconds between two records.
-const NOTE_SECONDS: u64 = 60;
+const SAMPLE_SECONDS: u64 = 60;
 
 /// The past revisions, for each object lifetime in seconds.
 #[derive(Debug, Default)]
-pub(crate) struct Ages(Mutex<BTreeMap<u64, Notes>>);
+pub(crate) struct Ages(Mutex<BTreeMap<u64, RevisionSamples>>);
 
 impl Ages {
     /// Records the revision, if it is time. Returns by lifetime the newest revision that is older than that, if it has
     /// changed.
-    pub fn due(&self, second: u64, revision: Revision, lifetimes: &BTreeSet<u64>) -> BTreeMap<u64, Revision> {
+    pub fn expired_revisions(
+        &self,
+        second: u64,
+        revision: Revision,
+        lifetimes: &BTreeSet<u64>,
+    ) -> BTreeMap<u64, Revision> {
         let mut notes = self.0.lock();
-        let due = |of: &u64| Some((*of, notes.entry(*of).or_default().note(second, revision, *of)?));
+        let due = |of: &u64| Some((*of, notes.entry(*of).or_default().record(second, revision, *of)?));
         lifetimes.iter().filter_map(due).collect()
     }
 }
 
 /// Seconds of the clock, and the revision that was current then.
 #[derive(Debug, Default)]
-struct Notes(VecDeque<(u64, Revision)>);
+struct RevisionSamples(VecDeque<(u64, Revision)>);
 
-impl Notes {
+impl RevisionSamples {
     /// Records the revision if a minute has passed, and returns the newest one that is at least `lifetime` seconds old.
-    fn note(&mut self, second: u64, revision: Revision, lifetime: u64) -> Option<Revision> {
-        if self.0.back().is_some_and(|(at, _)| second < at + NOTE_SECONDS) {
+    fn record(&mut self, second: u64, revision: Revision, lifetime: u64) -> Option<Revision> {
+        if self.0.back().is_some_and(|(at, _)| second < at + SAMPLE_SECONDS) {
             return None;
         }
         self.0.push_back((second, revision));
@@ -55,13 +60,13 @@ mod tests {
 
     #[test]
     fn what_is_an_hour_old_is_due_and_nothing_younger() {
-        let mut notes = Notes::default();
-        assert_eq!(notes.note(0, Revision(10), 3600), None);
-        assert_eq!(notes.note(30, Revision(11), 3600), None, "not yet a minute");
+        let mut notes = RevisionSamples::default();
+        assert_eq!(notes.record(0, Revision(10), 3600), None);
+        assert_eq!(notes.record(30, Revision(11), 3600), None, "not yet a minute");
         for minute in 1..60 {
-            assert_eq!(notes.note(minute * 60, Revision(10 + minute), 3600), None);
+            assert_eq!(notes.record(minute * 60, Revision(10 + minute), 3600), None);
         }
-        assert_eq!(notes.note(3600, Revision(100), 3600), Some(Revision(10)));
-        assert_eq!(notes.note(3660, Revision(101), 3600), Some(Revision(11)));
+        assert_eq!(notes.record(3600, Revision(100), 3600), Some(Revision(10)));
+        assert_eq!(notes.record(3660, Revision(101), 3600), Some(Revision(11)));
     }
 }

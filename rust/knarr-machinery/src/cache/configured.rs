@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use knarr_admission::Configured;
+use knarr_admission::AdmissionConfig;
 use knarr_base::Revision;
 use knarr_store::{Change, KeySpace, Sink};
 
@@ -14,7 +14,7 @@ const PREFIX: &[u8] = b"admissionregistration.k8s.io/";
 #[derive(Default)]
 struct Compiled {
     change: u64,
-    configured: Arc<Configured>,
+    configured: Arc<AdmissionConfig>,
 }
 
 pub(crate) struct Configurations {
@@ -29,7 +29,7 @@ impl Configurations {
     }
 
     /// The current state. `renew` reads the objects, and gets the last state.
-    pub fn get(&self, renew: impl FnOnce(&Configured) -> Configured) -> Arc<Configured> {
+    pub fn get(&self, renew: impl FnOnce(&AdmissionConfig) -> AdmissionConfig) -> Arc<AdmissionConfig> {
         let change = self.change.load(Ordering::Acquire);
         let known = self.compiled.load();
         if known.change == change {
@@ -42,13 +42,13 @@ impl Configurations {
     }
 
     /// Reads the current state. Returns None if it must be compiled first.
-    pub fn peek<T>(&self, ask: impl FnOnce(&Configured) -> T) -> Option<T> {
+    pub fn peek<T>(&self, ask: impl FnOnce(&AdmissionConfig) -> T) -> Option<T> {
         let known = self.compiled.load();
         (known.change == self.change.load(Ordering::Acquire)).then(|| ask(&known.configured))
     }
 
     /// Call this when the served kinds change, because the objects of new kinds were not readable before.
-    pub fn forget(&self) {
+    pub fn invalidate(&self) {
         self.change.fetch_add(1, Ordering::AcqRel);
     }
 }
@@ -56,7 +56,7 @@ impl Configurations {
 impl Sink for Configurations {
     fn changes(&self, space: KeySpace, _revision: Revision, changes: &[Change]) {
         if space == KeySpace::Cluster && changes.iter().any(|change| change.key.starts_with(PREFIX)) {
-            self.forget();
+            self.invalidate();
         }
     }
 }

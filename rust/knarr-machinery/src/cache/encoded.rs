@@ -21,19 +21,19 @@ const ENTRY_BYTES: usize = 128;
 pub(crate) type Key = (u64, Revision, Bytes);
 
 #[derive(Debug, Default)]
-struct Halves {
+struct Generations {
     young: HashMap<Key, Bytes>,
     old: HashMap<Key, Bytes>,
     young_bytes: usize,
 }
 
 #[derive(Debug)]
-pub(crate) struct Encoded {
-    halves: Mutex<Halves>,
+pub(crate) struct EncodingCache {
+    halves: Mutex<Generations>,
     bytes_max: usize,
 }
 
-impl Encoded {
+impl EncodingCache {
     pub fn new(bytes_max: usize) -> Self {
         Self { halves: Mutex::default(), bytes_max }
     }
@@ -52,7 +52,7 @@ impl Encoded {
         self.insert(&mut self.halves.lock(), key, object);
     }
 
-    fn insert(&self, halves: &mut Halves, key: Key, object: Bytes) {
+    fn insert(&self, halves: &mut Generations, key: Key, object: Bytes) {
         let bytes = key.2.len() + object.len() + ENTRY_BYTES;
         if halves.young_bytes + bytes > self.bytes_max / 2 {
             halves.old = std::mem::take(&mut halves.young);

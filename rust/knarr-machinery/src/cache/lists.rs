@@ -54,13 +54,13 @@ struct Pieces {
 
 /// The pieces of all kinds.
 #[derive(Debug, Default)]
-pub(crate) struct Lists {
+pub(crate) struct ListCache {
     /// By the kind's serial number, because another form of a kind is encoded differently.
     kinds: Mutex<HashMap<u64, Arc<Mutex<Pieces>>>>,
     bytes: AtomicUsize,
 }
 
-impl Lists {
+impl ListCache {
     /// The items of a list of all objects between `from` and `to`, and their revision. None if nothing is cached; then
     /// read the list from the store.
     pub fn items(
@@ -116,30 +116,30 @@ impl Pieces {
         from: &Bytes,
         to: &Bytes,
     ) -> Result<Option<(Vec<Bytes>, Revision)>, Status> {
-        let (seen, changed) = hub.changed(entry.resource, self.at);
+        let (seen, changed) = hub.changed_keys(entry.resource, self.at);
         match changed {
             Some(keys) if !self.by_start.is_empty() => keys.iter().for_each(|key| self.make_stale(key)),
-            _ => self.forget(entry),
+            _ => self.reset(entry),
         }
         self.at = seen;
         let end = entry.range("").1;
-        let result = self.renew(store, entry, (from, to), &end).and_then(|()| self.collect(store, entry, from, to));
+        let result = self.refresh(store, entry, (from, to), &end).and_then(|()| self.collect(store, entry, from, to));
         match result {
             Ok(items) => Ok(Some((items, seen))),
             // The revision was compacted meanwhile; reading from the store uses a newer one.
-            Err(Failed::Store) => {
-                self.forget(entry);
+            Err(ReadError::Store) => {
+                self.reset(entry);
                 Ok(None)
             }
-            Err(Failed::Object(status)) => {
-                self.forget(entry);
+            Err(ReadError::Object(status)) => {
+                self.reset(entry);
                 Err(*status)
             }
         }
     }
 
     /// Replaces all pieces by a single stale one.
-    fn forget(&mut self, entry: &KindEntry) {
+    fn reset(&mut self, entry: &KindEntry) {
         self.by_start.clear();
         self.bytes = 0;
         self.by_start.insert(entry.prefix.clone(), Piece { bytes: None, last: entry.prefix.clone() });
@@ -163,13 +163,13 @@ impl Pieces {
     }
 
     /// Reads the stale pieces of a range again. Adjacent ones are read together, so that small pieces are merged.
-    fn renew(
+    fn refresh(
         &mut self,
         store: &dyn Store,
         entry: &KindEntry,
         (from, to): (&Bytes, &Bytes),
         end: &Bytes,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), ReadError> {
         let first = self.start_of(from).unwrap_or_else(|| from.clone());
         let mut runs: Vec<(Bytes, Bytes)> = Vec::new();
         let mut open: Option<Bytes> = None;
@@ -206,7 +206,7 @@ impl Pieces {
     }
 
     /// The items of a range whose pieces are up to date, without the comma before the first.
-    fn collect(&self, store: &dyn Store, entry: &KindEntry, from: &Bytes, to: &Bytes) -> Result<Vec<Bytes>, Failed> {
+    fn collect(&self, store: &dyn Store, entry: &KindEntry, from: &Bytes, to: &Bytes) -> Result<Vec<Bytes>, ReadError> {
         let first = self.start_of(from).unwrap_or_else(|| from.clone());
         let mut items = Vec::new();
         for (start, piece) in self.by_start.range(first..) {
@@ -234,7 +234,7 @@ impl Pieces {
     }
 }
 
-enum Failed {
+enum ReadError {
     /// The store can no longer read at this revision.
     Store,
     Object(Box<Status>),
@@ -247,7 +247,7 @@ fn read(
     start: &Bytes,
     end: &Bytes,
     at: Revision,
-) -> Result<Vec<(Bytes, Piece)>, Failed> {
+) -> Result<Vec<(Bytes, Piece)>, ReadError> {
     let mut pieces: Vec<(Bytes, Piece)> = Vec::new();
     let mut open: Option<(Bytes, Bytes, Vec<u8>)> = None;
     let mut failed = None;
@@ -269,9 +269,9 @@ fn read(
         }
     });
     if let Some(status) = failed {
-        return Err(Failed::Object(Box::new(status)));
+        return Err(ReadError::Object(Box::new(status)));
     }
-    visited.map_err(|_| Failed::Store)?;
+    visited.map_err(|_| ReadError::Store)?;
     pieces.extend(open.map(close));
     Ok(pieces)
 }
@@ -284,7 +284,7 @@ mod tests {
     /// would be subtracted twice.
     #[test]
     fn what_is_forgotten_while_a_list_comes_is_counted_off_once() {
-        let lists = Lists::default();
+        let lists = ListCache::default();
         let found = Arc::new(Mutex::new(Pieces { bytes: 5, second: Some(0), ..Pieces::default() }));
         lists.account(0, 5);
         lists.kinds.lock().insert(1, Arc::clone(&found));

@@ -17,7 +17,7 @@ use crate::status::Status;
 
 /// An object at a revision, in the form of the kind with this serial number.
 #[derive(Debug)]
-struct Known {
+struct CachedObject {
     serial: u64,
     revision: Revision,
     value: Arc<Value>,
@@ -25,16 +25,16 @@ struct Known {
 
 #[derive(Debug, Default)]
 struct Objects {
-    known: HashMap<Bytes, Known>,
+    known: HashMap<Bytes, CachedObject>,
     /// The maximum size of the cached objects as stored; their parsed form is several times larger.
     bytes: usize,
 }
 
 /// The objects by key. If there are too many, all are dropped; frequently used ones are soon back.
 #[derive(Debug, Default)]
-pub(crate) struct Parsed(Mutex<Objects>);
+pub(crate) struct ObjectCache(Mutex<Objects>);
 
-impl Parsed {
+impl ObjectCache {
     /// The parsed object of a record. Errors: the record is damaged.
     pub fn get(&self, entry: &KindEntry, key: &Bytes, record: &Record) -> Result<Arc<Value>, Status> {
         if let Some(known) = self.0.lock().known.get(key)
@@ -45,7 +45,7 @@ impl Parsed {
         }
         // Parse without holding the lock, because this takes microseconds.
         let value = Arc::new(object::value(entry, record)?);
-        let known = Known { serial: entry.serial, revision: record.mod_revision, value: Arc::clone(&value) };
+        let known = CachedObject { serial: entry.serial, revision: record.mod_revision, value: Arc::clone(&value) };
         let mut objects = self.0.lock();
         objects.bytes += record.value.len();
         if objects.bytes > PARSED_READS_BYTES_MAX {

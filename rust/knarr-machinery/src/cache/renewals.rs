@@ -14,7 +14,7 @@ use crate::request::{Options, Request};
 
 /// How an update is sent, apart from its text and its user. This is mostly the same for all nodes.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Manner {
+pub(crate) struct RequestOptions {
     serial: u64,
     content_type: Str,
     options: Options,
@@ -22,8 +22,8 @@ pub(crate) struct Manner {
 
 /// An update that may be repeated.
 #[derive(Debug)]
-pub(crate) struct Known {
-    pub manner: Arc<Manner>,
+pub(crate) struct RenewalTemplate {
+    pub manner: Arc<RequestOptions>,
     pub user: Arc<User>,
     /// The text without the contents of its two holes, and their positions.
     pub text: Box<[u8]>,
@@ -50,13 +50,13 @@ pub(crate) struct Renewals {
 
 #[derive(Debug, Default)]
 struct Generations {
-    young: HashMap<Bytes, Arc<Known>>,
-    old: HashMap<Bytes, Arc<Known>>,
-    manner: Option<Arc<Manner>>,
+    young: HashMap<Bytes, Arc<RenewalTemplate>>,
+    old: HashMap<Bytes, Arc<RenewalTemplate>>,
+    manner: Option<Arc<RequestOptions>>,
 }
 
 impl Renewals {
-    pub fn find(&self, key: &Bytes) -> Option<Arc<Known>> {
+    pub fn find(&self, key: &Bytes) -> Option<Arc<RenewalTemplate>> {
         let mut all = self.known.lock();
         if let Some(known) = all.young.get(key) {
             return Some(Arc::clone(known));
@@ -66,12 +66,12 @@ impl Renewals {
         Some(known)
     }
 
-    pub fn keep(&self, key: Bytes, known: Known) {
+    pub fn keep(&self, key: Bytes, known: RenewalTemplate) {
         self.known.lock().keep(key, Arc::new(known));
     }
 
-    pub fn manner(&self, request: &Request) -> Arc<Manner> {
-        let manner = Manner {
+    pub fn intern_options(&self, request: &Request) -> Arc<RequestOptions> {
+        let manner = RequestOptions {
             serial: request.kind.serial,
             content_type: request.content_type.clone(),
             options: request.options.clone(),
@@ -85,7 +85,7 @@ impl Renewals {
 }
 
 impl Generations {
-    fn keep(&mut self, key: Bytes, known: Arc<Known>) {
+    fn keep(&mut self, key: Bytes, known: Arc<RenewalTemplate>) {
         if self.young.len() >= RENEWALS_MAX / 2 {
             self.old = std::mem::take(&mut self.young);
         }
@@ -93,12 +93,12 @@ impl Generations {
     }
 }
 
-impl Known {
+impl RenewalTemplate {
     /// The contents of the holes in an otherwise identical text: the revision and the time.
     pub fn read<'t>(&self, text: &'t [u8]) -> Option<(u64, &'t str)> {
         let [first, second] = self.holes;
-        let (one, rest) = filled(text.strip_prefix(&self.text[..first])?)?;
-        let (two, rest) = filled(rest.strip_prefix(&self.text[first..second])?)?;
+        let (one, rest) = split_at_quote(text.strip_prefix(&self.text[..first])?)?;
+        let (two, rest) = split_at_quote(rest.strip_prefix(&self.text[first..second])?)?;
         if rest != &self.text[second..] {
             return None;
         }
@@ -106,8 +106,8 @@ impl Known {
         Some((revision.parse().ok()?, time))
     }
 
-    pub fn is_sent_as(&self, request: &Request) -> bool {
-        let Manner { serial, content_type, options } = &*self.manner;
+    pub fn matches_request(&self, request: &Request) -> bool {
+        let RequestOptions { serial, content_type, options } = &*self.manner;
         *serial == request.kind.serial
             && *content_type == request.content_type
             && *options == request.options
@@ -116,7 +116,7 @@ impl Known {
 }
 
 /// The text up to the next quote, and the rest from there on.
-pub(crate) fn filled(text: &[u8]) -> Option<(&str, &[u8])> {
+pub(crate) fn split_at_quote(text: &[u8]) -> Option<(&str, &[u8])> {
     let (hole, rest) = text.split_at(text.iter().position(|byte| *byte == b'"')?);
     Some((std::str::from_utf8(hole).ok()?, rest))
 }

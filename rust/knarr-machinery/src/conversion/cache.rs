@@ -5,14 +5,14 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{Access, Cluster, Kind, Resource, Verdict, names};
+use knarr_admission::{Access, Cluster, Kind, Resource, Verdict, resource_and_kind};
 use knarr_base::User;
 use knarr_store::Record;
 use knarr_value::Value;
 use parking_lot::Mutex;
 
-use super::written;
-use crate::admission_context::Surroundings;
+use super::decode_stored;
+use crate::admission_context::AdmissionContext;
 use crate::counters::records;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
@@ -23,12 +23,12 @@ const ROUNDS_MAX: usize = 20;
 
 /// The conversions that are done, and those that are still needed.
 #[derive(Default)]
-pub(crate) struct Learned {
+pub(crate) struct ConversionCache {
     known: Vec<(Value, Kind, Value)>,
     missing: Mutex<Vec<(Value, Kind)>>,
 }
 
-impl Learned {
+impl ConversionCache {
     /// An object, which has apiVersion and kind, in another version. If that is not known yet, the caller gets the same
     /// object, and will run again.
     pub fn convert(&self, object: Value, to: &Kind) -> Value {
@@ -47,9 +47,9 @@ impl Machinery {
     /// Runs pure code until it has all the conversions that it needs.
     pub(crate) async fn with_conversions<T: Send>(
         &self,
-        run: impl Fn(&Learned) -> T + Send + Sync,
+        run: impl Fn(&ConversionCache) -> T + Send + Sync,
     ) -> Result<T, Status> {
-        let mut learned = Learned::default();
+        let mut learned = ConversionCache::default();
         for _ in 0..ROUNDS_MAX {
             let result = run(&learned);
             let missing = std::mem::take(learned.missing.get_mut());
@@ -70,24 +70,24 @@ impl Machinery {
         &self,
         run: impl Fn(&dyn Cluster) -> T + Send + Sync,
     ) -> Result<T, Status> {
-        self.with_conversions(|learned| run(&Converting { plain: Surroundings(self), learned })).await
+        self.with_conversions(|learned| run(&ConvertingCluster { plain: AdmissionContext(self), learned })).await
     }
 }
 
 /// The cluster with the objects that a webhook has converted.
-struct Converting<'a> {
-    plain: Surroundings<'a>,
-    learned: &'a Learned,
+struct ConvertingCluster<'a> {
+    plain: AdmissionContext<'a>,
+    learned: &'a ConversionCache,
 }
 
-impl Converting<'_> {
-    fn shown(&self, entry: &KindEntry, record: &Record) -> Option<Arc<Value>> {
-        let written = written(entry, &record.value, record.mod_revision).ok()?;
-        Some(Arc::new(self.learned.convert(written, &names(&entry.compiled).1)))
+impl ConvertingCluster<'_> {
+    fn convert_record(&self, entry: &KindEntry, record: &Record) -> Option<Arc<Value>> {
+        let written = decode_stored(entry, &record.value, record.mod_revision).ok()?;
+        Some(Arc::new(self.learned.convert(written, &resource_and_kind(&entry.compiled).1)))
     }
 }
 
-impl Cluster for Converting<'_> {
+impl Cluster for ConvertingCluster<'_> {
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict {
         self.plain.authorize(user, access)
     }
@@ -95,20 +95,20 @@ impl Cluster for Converting<'_> {
     fn read(&self, group: &str, plural: &str, namespace: &str, name: &str) -> Option<Arc<Value>> {
         let registry = self.plain.0.registry();
         let entry = registry.stored(group, plural)?;
-        if entry.converted().is_none() {
+        if entry.webhook_converted().is_none() {
             return self.plain.read(group, plural, namespace, name);
         }
         let record = self.plain.0.get_record(&entry.key(namespace, name)).ok()??;
-        self.shown(entry, &record)
+        self.convert_record(entry, &record)
     }
 
     fn read_all(&self, group: &str, plural: &str, namespace: &str) -> Vec<Arc<Value>> {
         let registry = self.plain.0.registry();
-        let Some(entry) = registry.stored(group, plural).filter(|entry| entry.converted().is_some()) else {
+        let Some(entry) = registry.stored(group, plural).filter(|entry| entry.webhook_converted().is_some()) else {
             return self.plain.read_all(group, plural, namespace);
         };
         let records = records(self.plain.0, entry, namespace).unwrap_or_default();
-        records.iter().filter_map(|(_, record)| self.shown(entry, record)).collect()
+        records.iter().filter_map(|(_, record)| self.convert_record(entry, record)).collect()
     }
 
     fn resource_of(&self, kind: &Kind) -> Option<(Resource, bool)> {
@@ -121,7 +121,7 @@ impl Cluster for Converting<'_> {
 
     fn convert(&self, object: &Value, to: &Kind) -> Value {
         let registry = self.plain.0.registry();
-        match registry.by_kind(&to.group, &to.version, &to.kind).filter(|entry| entry.converted().is_some()) {
+        match registry.by_kind(&to.group, &to.version, &to.kind).filter(|entry| entry.webhook_converted().is_some()) {
             Some(_) if object.str_at(&["apiVersion"]) != to.api_version() => self.learned.convert(object.clone(), to),
             Some(_) => object.clone(),
             None => self.plain.convert(object, to),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use knarr_base::BoxFuture;
 use knarr_store::Record;
-use knarr_watch::{Change, Convert, Converted, Kind, Shown};
+use knarr_watch::{Change, ConversionResult, Convert, ConvertedEvent, Kind};
 
 use super::{Conversions, with_value};
 use crate::encode::frames;
@@ -17,14 +17,14 @@ use crate::verbs::list::Selection;
 
 /// Converts the objects of a watch. Labels and fields may differ between versions, so it selects them afterwards.
 #[derive(Clone)]
-pub(crate) struct Changes {
+pub(crate) struct WatchConverter {
     conversions: Arc<Conversions>,
     entry: Arc<KindEntry>,
     selection: Arc<Selection>,
     accept: Accept,
 }
 
-impl Changes {
+impl WatchConverter {
     pub fn new(machinery: &Machinery, request: &Request, selection: Selection) -> Self {
         Self {
             conversions: Arc::clone(&machinery.conversions),
@@ -34,7 +34,7 @@ impl Changes {
         }
     }
 
-    async fn shown(&self, changes: Vec<Change>) -> Result<Vec<Option<Shown>>, Status> {
+    async fn convert_and_filter(&self, changes: Vec<Change>) -> Result<Vec<Option<ConvertedEvent>>, Status> {
         let all = self.selection.selects_all();
         let needed = changes.iter().flat_map(|change| match change.kind {
             _ if !all => [change.record.as_ref(), change.previous.as_ref()],
@@ -43,7 +43,7 @@ impl Changes {
         });
         let needed: Vec<Option<&Arc<Record>>> = needed.collect();
         let stored: Vec<Bytes> = needed.iter().flatten().map(|record| record.value.clone()).collect();
-        let mut converted = self.conversions.shown_to(self.accept, &self.entry, stored).await?.into_iter();
+        let mut converted = self.conversions.convert_for_request(self.accept, &self.entry, stored).await?.into_iter();
         let mut objects = needed.into_iter().map(|record| Some(with_value(record?, converted.next()?)));
         let shown = changes.iter().map(|change| {
             let (now, before) = (objects.next().flatten(), objects.next().flatten());
@@ -62,9 +62,11 @@ impl Changes {
     }
 }
 
-impl Convert for Changes {
-    fn convert(&self, changes: Vec<Change>) -> BoxFuture<Converted> {
+impl Convert for WatchConverter {
+    fn convert(&self, changes: Vec<Change>) -> BoxFuture<ConversionResult> {
         let this = self.clone();
-        Box::pin(async move { this.shown(changes).await.map_err(|status| frames::error(this.accept, &status)) })
+        Box::pin(
+            async move { this.convert_and_filter(changes).await.map_err(|status| frames::error(this.accept, &status)) },
+        )
     }
 }

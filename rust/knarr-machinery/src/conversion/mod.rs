@@ -30,13 +30,13 @@ use knarr_store::Record;
 use knarr_value::{Value, stored};
 use parking_lot::Mutex;
 
-use crate::cache::encoded::{Encoded, Key};
-use crate::encode::object::{self, typed};
+use crate::cache::encoded::{EncodingCache, Key};
+use crate::encode::object::{self, with_type_meta};
 use crate::hooks::Webhooks;
 use crate::registry::KindEntry;
 use crate::request::{Accept, Form};
 use crate::status::Status;
-pub(crate) use changes::Changes;
+pub(crate) use changes::WatchConverter;
 use review::Review;
 
 /// Kubernetes' timeout. It sends each object on its own; here, the whole batch must be converted in this time.
@@ -46,12 +46,12 @@ const OBJECTS_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The converted records, in the order of the batch.
-type Answer = Arc<Result<Vec<Bytes>, Status>>;
+type BatchResult = Arc<Result<Vec<Bytes>, Status>>;
 
 /// A batch that a webhook is being asked about, and the position of one object in it.
 #[derive(Clone)]
-struct Running {
-    answer: Shared<BoxFuture<Answer>>,
+struct PendingConversion {
+    answer: Shared<BoxFuture<BatchResult>>,
     index: usize,
     /// There is no other object in the batch that an error could be about.
     alone: bool,
@@ -61,17 +61,17 @@ struct Running {
 pub(crate) struct Conversions {
     webhooks: Arc<OnceLock<Arc<dyn Webhooks>>>,
     rng: Arc<Mutex<Box<dyn Rng>>>,
-    known: Encoded,
-    running: Mutex<HashMap<Key, Running>>,
+    known: EncodingCache,
+    running: Mutex<HashMap<Key, PendingConversion>>,
 }
 
 /// Unregisters a batch when its task ends or is cancelled, so that no other request joins it.
-struct Begun {
+struct BatchGuard {
     conversions: Arc<Conversions>,
     keys: Vec<Key>,
 }
 
-impl Drop for Begun {
+impl Drop for BatchGuard {
     fn drop(&mut self) {
         let mut running = self.conversions.running.lock();
         for key in &self.keys {
@@ -82,21 +82,25 @@ impl Drop for Begun {
 
 /// A record and its positions in the input. It can occur twice: as the new state of one change, and the old state of
 /// the next.
-type Placed = (Vec<usize>, Bytes);
+type IndexedRecord = (Vec<usize>, Bytes);
 
 impl Conversions {
     pub fn new(webhooks: Arc<OnceLock<Arc<dyn Webhooks>>>, rng: Arc<Mutex<Box<dyn Rng>>>) -> Arc<Self> {
-        let known = Encoded::new(CONVERTED_BYTES_MAX);
+        let known = EncodingCache::new(CONVERTED_BYTES_MAX);
         Arc::new(Self { webhooks, rng, known, running: Mutex::default() })
     }
 
     /// Records as if they had been written in the version of `entry`.
-    async fn shown(self: &Arc<Self>, entry: &Arc<KindEntry>, mut records: Vec<Bytes>) -> Result<Vec<Bytes>, Status> {
-        let Some(custom) = entry.converted() else { return Ok(records) };
-        let (mut joined, mut missing) = (Vec::new(), Vec::<Placed>::new());
+    async fn convert_records(
+        self: &Arc<Self>,
+        entry: &Arc<KindEntry>,
+        mut records: Vec<Bytes>,
+    ) -> Result<Vec<Bytes>, Status> {
+        let Some(custom) = entry.webhook_converted() else { return Ok(records) };
+        let (mut joined, mut missing) = (Vec::new(), Vec::<IndexedRecord>::new());
         let mut places = HashMap::new();
         for (index, record) in records.iter_mut().enumerate() {
-            if custom.converted_from(object::read(record)?.version()).is_none() {
+            if custom.conversion_source(object::read(record)?.version()).is_none() {
                 continue;
             }
             match self.known.find(&key(entry, record)) {
@@ -124,7 +128,7 @@ impl Conversions {
                 }
             }
             for batch in batches(fresh) {
-                begun.push(self.begin(entry, batch, &mut running));
+                begun.push(self.start_batch(entry, batch, &mut running));
             }
         }
         for (batch, answer, begun) in begun {
@@ -141,7 +145,7 @@ impl Conversions {
             }
         }
         for batch in batches(again) {
-            let answer = self.answer(entry, &batch).await;
+            let answer = self.convert_batch(entry, &batch).await;
             self.take(entry, batch, &answer, &mut records)?;
         }
         Ok(records)
@@ -149,36 +153,36 @@ impl Conversions {
 
     /// Converts records for a request. A request for metadata succeeds even if the webhook fails, with the stored
     /// labels and annotations, because one kind must not stop the garbage collector.
-    async fn shown_to(
+    async fn convert_for_request(
         self: &Arc<Self>,
         accept: Accept,
         entry: &Arc<KindEntry>,
         records: Vec<Bytes>,
     ) -> Result<Vec<Bytes>, Status> {
         if !matches!(accept.form, Form::PartialObjectMetadata { .. }) {
-            return self.shown(entry, records).await;
+            return self.convert_records(entry, records).await;
         }
-        let shown = self.shown(entry, records.clone()).await;
+        let shown = self.convert_records(entry, records.clone()).await;
         Ok(shown.unwrap_or(records))
     }
 
     /// Registers a batch that other requests can join. The webhook is called when it is first awaited.
-    fn begin(
+    fn start_batch(
         self: &Arc<Self>,
         entry: &Arc<KindEntry>,
-        batch: Vec<Placed>,
-        running: &mut HashMap<Key, Running>,
-    ) -> (Vec<Placed>, Shared<BoxFuture<Answer>>, Begun) {
-        let answer = self.answer(entry, &batch).shared();
+        batch: Vec<IndexedRecord>,
+        running: &mut HashMap<Key, PendingConversion>,
+    ) -> (Vec<IndexedRecord>, Shared<BoxFuture<BatchResult>>, BatchGuard) {
+        let answer = self.convert_batch(entry, &batch).shared();
         let keys: Vec<Key> = batch.iter().map(|(_, record)| key(entry, record)).collect();
         for (index, key) in keys.iter().enumerate() {
-            let one = Running { answer: answer.clone(), index, alone: batch.len() == 1 };
+            let one = PendingConversion { answer: answer.clone(), index, alone: batch.len() == 1 };
             running.insert(key.clone(), one);
         }
-        (batch, answer, Begun { conversions: Arc::clone(self), keys })
+        (batch, answer, BatchGuard { conversions: Arc::clone(self), keys })
     }
 
-    fn answer(self: &Arc<Self>, entry: &Arc<KindEntry>, batch: &[Placed]) -> BoxFuture<Answer> {
+    fn convert_batch(self: &Arc<Self>, entry: &Arc<KindEntry>, batch: &[IndexedRecord]) -> BoxFuture<BatchResult> {
         let (conversions, entry) = (Arc::clone(self), Arc::clone(entry));
         let records: Vec<Bytes> = batch.iter().map(|(_, record)| record.clone()).collect();
         Box::pin(async move { Arc::new(conversions.read(&entry, &records).await) })
@@ -187,8 +191,8 @@ impl Conversions {
     fn take(
         &self,
         entry: &KindEntry,
-        batch: Vec<Placed>,
-        answer: &Answer,
+        batch: Vec<IndexedRecord>,
+        answer: &BatchResult,
         records: &mut [Bytes],
     ) -> Result<(), Status> {
         let converted = answer.as_ref().as_ref().map_err(Status::clone)?;
@@ -203,12 +207,15 @@ impl Conversions {
 
     /// Converts records to the version of `entry`.
     async fn read(&self, entry: &KindEntry, records: &[Bytes]) -> Result<Vec<Bytes>, Status> {
-        let (compiled, Some(custom)) = (&entry.compiled, entry.converted()) else { return Ok(records.to_vec()) };
-        let objects = records.iter().map(|record| written(entry, record, Revision(0))).collect::<Result<_, _>>()?;
+        let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else {
+            return Ok(records.to_vec());
+        };
+        let objects =
+            records.iter().map(|record| decode_stored(entry, record, Revision(0))).collect::<Result<_, _>>()?;
         let converted = self.convert(compiled, custom, &compiled.version, objects).await?;
         let encode = |object| {
-            let object = custom.accept(&compiled.version, object);
-            Bytes::from(stored::of_value(custom.own_form(), &object, &entry.selectable(&object)))
+            let object = custom.prune_converted(&compiled.version, object);
+            Bytes::from(stored::from_value(custom.own_schema_tag(), &object, &entry.selectable(&object)))
         };
         Ok(converted.into_iter().map(encode).collect())
     }
@@ -229,7 +236,7 @@ impl Conversions {
             let why = format!("request to convert CR from an invalid group/version: {found}");
             return Err(Status::plain_internal(why));
         }
-        let uid = metadata::uuid_of(|| self.rng.lock().next_u64());
+        let uid = metadata::random_uuid(|| self.rng.lock().next_u64());
         let wanted = kind_of(compiled, to).api_version();
         let review = Review::new(webhook, &uid, &wanted, &objects).map_err(Status::plain_internal)?;
         let mut target = Target::new(webhook.get("clientConfig").unwrap_or(&Value::Null));
@@ -242,24 +249,26 @@ impl Conversions {
         };
         let answer = answer.map_err(|why| Status::plain_internal(review.error(&format!("failed: {why}"))))?;
         let mut converted = review.read(&answer).map_err(Status::plain_internal)?;
-        converted.iter_mut().for_each(metadata::canonical);
+        converted.iter_mut().for_each(metadata::canonicalize);
         Ok(converted)
     }
 }
 
 /// Decodes a record in the version that it was written in, with apiVersion and kind. A revision of 0 is omitted.
-fn written(entry: &KindEntry, record: &Bytes, revision: Revision) -> Result<Value, Status> {
+fn decode_stored(entry: &KindEntry, record: &Bytes, revision: Revision) -> Result<Value, Status> {
     let (compiled, record) = (&entry.compiled, object::read(record)?);
     let mut fields = object::fields(&record, revision)?;
-    let Some(custom) = entry.converted() else { return Ok(typed(&kind_of(compiled, &compiled.version), &fields)) };
+    let Some(custom) = entry.webhook_converted() else {
+        return Ok(with_type_meta(&kind_of(compiled, &compiled.version), &fields));
+    };
     if let Value::Map(fields) = &mut fields {
-        *fields = custom.as_written(record.version(), std::mem::take(fields));
+        *fields = custom.read_in_written_version(record.version(), std::mem::take(fields));
     }
     if revision.0 == 0 {
         fields.remove_path(&["metadata", "resourceVersion"]);
     }
-    let version = custom.converted_from(record.version()).unwrap_or(&compiled.version);
-    Ok(typed(&kind_of(compiled, version), &fields))
+    let version = custom.conversion_source(record.version()).unwrap_or(&compiled.version);
+    Ok(with_type_meta(&kind_of(compiled, version), &fields))
 }
 
 fn kind_of(compiled: &CompiledKind, version: &str) -> Kind {
@@ -270,13 +279,13 @@ fn key(entry: &KindEntry, record: &Bytes) -> Key {
     (entry.serial, Revision(0), record.clone())
 }
 
-fn put(records: &mut [Bytes], (places, _): &Placed, converted: &Bytes) {
+fn put(records: &mut [Bytes], (places, _): &IndexedRecord, converted: &Bytes) {
     places.iter().for_each(|place| records[*place] = converted.clone());
 }
 
 /// Splits the records into batches that a webhook can convert in time.
-fn batches(records: Vec<Placed>) -> Vec<Vec<Placed>> {
-    let mut batches: Vec<Vec<Placed>> = Vec::new();
+fn batches(records: Vec<IndexedRecord>) -> Vec<Vec<IndexedRecord>> {
+    let mut batches: Vec<Vec<IndexedRecord>> = Vec::new();
     let mut bytes = 0;
     for record in records {
         bytes += record.1.len();

@@ -2,38 +2,38 @@
 
 use std::sync::Arc;
 
-use knarr_admission::names;
+use knarr_admission::resource_and_kind;
 use knarr_schema::CompiledKind;
 use knarr_schema::ownership::{self, Manager, Schema, Versions};
 use knarr_value::Value;
 
-use super::cache::Learned;
-use crate::encode::object::typed;
+use super::cache::ConversionCache;
+use crate::encode::object::with_type_meta;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
-use crate::versions::{Served, schema_of};
+use crate::versions::{VersionList, schema_of};
 
 /// The versions of a kind.
-struct Converted<'a> {
+struct WebhookVersions<'a> {
     kinds: &'a [Arc<CompiledKind>],
-    learned: &'a Learned,
+    learned: &'a ConversionCache,
 }
 
-impl Versions for Converted<'_> {
+impl Versions for WebhookVersions<'_> {
     fn schema(&self, api_version: &str) -> Option<Schema<'_>> {
-        Served(self.kinds).find(api_version).map(schema_of)
+        VersionList(self.kinds).find(api_version).map(schema_of)
     }
 
     fn convert(&self, object: &Value, from: &str, to: &str) -> Value {
-        let (Some(from), Some(to)) = (Served(self.kinds).find(from), Served(self.kinds).find(to)) else {
+        let (Some(from), Some(to)) = (VersionList(self.kinds).find(from), VersionList(self.kinds).find(to)) else {
             return object.clone();
         };
         // An object that does not exist yet has no fields.
         if object.get("metadata").is_none() {
             return object.clone();
         }
-        self.learned.convert(typed(&names(from).1, object), &names(to).1)
+        self.learned.convert(with_type_meta(&resource_and_kind(from).1, object), &resource_and_kind(to).1)
     }
 }
 
@@ -44,20 +44,26 @@ impl Machinery {
         entry: &KindEntry,
         run: impl Fn(Schema<'_>) -> T + Send + Sync,
     ) -> Result<T, Status> {
-        if entry.converted().is_none() {
+        if entry.webhook_converted().is_none() {
             return Ok(entry.with_schema(run));
         }
         let kinds = entry.forms.kinds();
         self.with_conversions(|learned| {
-            run(schema_of(&entry.compiled).with_versions(&Converted { kinds: &kinds, learned }))
+            run(schema_of(&entry.compiled).with_versions(&WebhookVersions { kinds: &kinds, learned }))
         })
         .await
     }
 
     /// The object after a write, with the writer as the owner of what it has changed.
-    pub(crate) async fn owned(&self, entry: &KindEntry, live: Option<&Value>, new: Value, manager: &Manager) -> Value {
+    pub(crate) async fn update_managed_fields(
+        &self,
+        entry: &KindEntry,
+        live: Option<&Value>,
+        new: Value,
+        manager: &Manager,
+    ) -> Value {
         let now = self.clock.wall();
-        if entry.converted().is_none() {
+        if entry.webhook_converted().is_none() {
             return entry.with_schema(|schema| ownership::update(schema, live, new, manager, now));
         }
         let owned =

@@ -9,8 +9,8 @@ use knarr_store::Record;
 use knarr_value::Value;
 
 use super::{kind_of, with_value};
-use crate::admission_context::Surroundings;
-use crate::encode::object::{self, typed};
+use crate::admission_context::AdmissionContext;
+use crate::encode::object::{self, with_type_meta};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::Request;
@@ -18,22 +18,22 @@ use crate::status::Status;
 
 impl Machinery {
     /// A stored object as if it had been written in the version of the request.
-    pub(crate) async fn shown(&self, request: &Request, stored: Bytes) -> Result<Bytes, Status> {
-        if request.kind.converted().is_none() {
+    pub(crate) async fn to_request_version(&self, request: &Request, stored: Bytes) -> Result<Bytes, Status> {
+        if request.kind.webhook_converted().is_none() {
             return Ok(stored);
         }
-        let mut shown = self.conversions.shown_to(request.accept, &request.kind, vec![stored]).await?;
+        let mut shown = self.conversions.convert_for_request(request.accept, &request.kind, vec![stored]).await?;
         Ok(shown.pop().unwrap_or_default())
     }
 
     /// The same for the records of a list.
-    pub(crate) async fn all_shown(
+    pub(crate) async fn all_to_request_version(
         &self,
         request: &Request,
         records: &mut [(Bytes, Arc<Record>)],
     ) -> Result<(), Status> {
         let stored = records.iter().map(|(_, record)| record.value.clone()).collect();
-        let shown = self.conversions.shown_to(request.accept, &request.kind, stored).await?;
+        let shown = self.conversions.convert_for_request(request.accept, &request.kind, stored).await?;
         for ((_, record), value) in records.iter_mut().zip(shown) {
             *record = with_value(record, value);
         }
@@ -42,28 +42,28 @@ impl Machinery {
 
     /// The complete object of a record, in the form of `entry`.
     pub(crate) async fn value(&self, entry: &Arc<KindEntry>, record: &Record) -> Result<Value, Status> {
-        if entry.converted().is_none() {
+        if entry.webhook_converted().is_none() {
             return object::value(entry, record);
         }
-        let shown = self.conversions.shown(entry, vec![record.value.clone()]).await?;
+        let shown = self.conversions.convert_records(entry, vec![record.value.clone()]).await?;
         object::value_of(entry, &shown.concat(), record.mod_revision)
     }
 
     /// An object of a custom kind in the version that it is stored in. `entry` names the version of the value.
     pub(crate) async fn converted_to_stored(&self, entry: &KindEntry, value: &Value) -> Result<Value, Status> {
-        let (compiled, Some(custom)) = (&entry.compiled, entry.converted()) else { return Ok(value.clone()) };
-        let mut object = typed(&kind_of(compiled, &compiled.version), value);
+        let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else { return Ok(value.clone()) };
+        let mut object = with_type_meta(&kind_of(compiled, &compiled.version), value);
         object.remove_path(&["metadata", "resourceVersion"]);
         let converted = self.conversions.convert(compiled, custom, custom.stored_version(), vec![object]).await?;
-        Ok(custom.accept_stored(converted.into_iter().next().unwrap_or_default()))
+        Ok(custom.prepare_converted_for_storage(converted.into_iter().next().unwrap_or_default()))
     }
 
     /// An object in the form of another version of its kind. Both have apiVersion and kind.
     pub(crate) async fn convert(&self, object: &Value, to: &Kind) -> Result<Value, Status> {
         let registry = self.registry();
         let entry = registry.by_kind(&to.group, &to.version, &to.kind);
-        let Some((entry, custom)) = entry.and_then(|entry| Some((entry, entry.converted()?))) else {
-            return Ok(Surroundings(self).convert(object, to));
+        let Some((entry, custom)) = entry.and_then(|entry| Some((entry, entry.webhook_converted()?))) else {
+            return Ok(AdmissionContext(self).convert(object, to));
         };
         if object.str_at(&["apiVersion"]) == to.api_version() {
             return Ok(object.clone());
@@ -71,11 +71,11 @@ impl Machinery {
         let mut object = object.clone();
         let revision = object.remove_path(&["metadata", "resourceVersion"]);
         let converted = self.conversions.convert(&entry.compiled, custom, &to.version, vec![object]).await?;
-        let mut converted = custom.accept(&to.version, converted.into_iter().next().unwrap_or_default());
+        let mut converted = custom.prune_converted(&to.version, converted.into_iter().next().unwrap_or_default());
         if let Some(revision) = revision {
             converted.set_path(&["metadata", "resourceVersion"], revision);
-            metadata::canonical(&mut converted);
+            metadata::canonicalize(&mut converted);
         }
-        Ok(typed(to, &converted))
+        Ok(with_type_meta(to, &converted))
     }
 }

@@ -66,7 +66,7 @@ impl<'a> Review<'a> {
         }
         for (index, (before, after)) in self.objects.iter().zip(&mut converted).enumerate() {
             self.check(index, before, after)?;
-            restore(before, after).map_err(|why| self.error(&format!("returned invalid metadata: {why}")))?;
+            restore_metadata(before, after).map_err(|why| self.error(&format!("returned invalid metadata: {why}")))?;
         }
         Ok(converted)
     }
@@ -133,7 +133,7 @@ fn type_of(object: &Value) -> String {
 }
 
 /// Gives the converted object the metadata of the original, except for labels and annotations.
-fn restore(before: &Value, after: &mut Value) -> Result<(), String> {
+fn restore_metadata(before: &Value, after: &mut Value) -> Result<(), String> {
     let given = match after.get_mut("metadata").map(Value::take) {
         Some(Value::Map(given)) => given,
         Some(other) => return Err(format!("invalid metadata of type {} in converted object", go_type(&other))),
@@ -173,10 +173,10 @@ fn restore(before: &Value, after: &mut Value) -> Result<(), String> {
 fn check_texts(field: &str, texts: &Value) -> Result<(), String> {
     let (metadata, mut errors) = (Path::ROOT.field("metadata"), Vec::new());
     if field == "labels" {
-        selector::labels(texts, &metadata.field("labels"), &mut errors);
+        selector::validate_labels(texts, &metadata.field("labels"), &mut errors);
     } else {
         // Kubernetes names the field like this.
-        meta::annotations(texts, &metadata.field("annotation"), &mut errors);
+        meta::validate_annotations(texts, &metadata.field("annotation"), &mut errors);
     }
     let errors: Vec<String> = errors.iter().map(FieldError::to_string).collect();
     match errors.as_slice() {

@@ -17,7 +17,7 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::{Accept, Encoding, Form, Request, Response};
 use crate::status::Status;
-use crate::write::result::{Did, Written};
+use crate::write::result::{WriteKind, WriteResult};
 
 /// Lists are sent in pieces of at most this many bytes (except for larger items). Allocators keep blocks of this size,
 /// and CPU caches hold them until they are encrypted. With 256 KiB, each piece was newly mapped and its pages cleared.
@@ -26,7 +26,12 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// The end of a list in JSON.
 const LIST_END: &[u8] = b"]}";
 
-pub(crate) fn whole(code: u16, content_type: &'static str, body: Vec<u8>, warnings: Vec<String>) -> Response {
+pub(crate) fn complete_response(
+    code: u16,
+    content_type: &'static str,
+    body: Vec<u8>,
+    warnings: Vec<String>,
+) -> Response {
     Response::Whole { code, content_type, chunks: vec![Bytes::from(body)], warnings, retry_after: 0 }
 }
 
@@ -66,20 +71,30 @@ pub(crate) fn object(
         (Form::Object, Encoding::Json) if !pretty && revision.0 > 0 => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
             append_json(entry, true, bytes, revision, &mut out)?;
-            Ok(whole(code, JSON, out, warnings))
+            Ok(complete_response(code, JSON, out, warnings))
         }
         (Form::Object, Encoding::Protobuf) => {
             let message = protobuf_message(entry, &value_of(entry, bytes, revision)?)?;
-            Ok(whole(code, PROTOBUF, protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message), warnings))
+            Ok(complete_response(
+                code,
+                PROTOBUF,
+                protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message),
+                warnings,
+            ))
         }
         (Form::Object, encoding) => {
             let value = value_of(entry, bytes, revision)?;
-            Ok(whole(code, content_type(encoding), text(&value, encoding, pretty), warnings))
+            Ok(complete_response(code, content_type(encoding), text(&value, encoding, pretty), warnings))
         }
         (Form::PartialObjectMetadata { version }, Encoding::Protobuf) => {
             let message = partial_message(entry, &with_metadata(entry, bytes, revision)?)?;
             let api_version = format!("meta.k8s.io/{version}");
-            Ok(whole(code, PROTOBUF, protobuf::wrap(&api_version, "PartialObjectMetadata", &message), warnings))
+            Ok(complete_response(
+                code,
+                PROTOBUF,
+                protobuf::wrap(&api_version, "PartialObjectMetadata", &message),
+                warnings,
+            ))
         }
         (Form::PartialObjectMetadata { version }, encoding) if revision.0 == 0 => {
             let value = with_metadata(entry, bytes, revision)?;
@@ -87,12 +102,12 @@ pub(crate) fn object(
             partial.insert("kind", "PartialObjectMetadata");
             partial.insert("apiVersion", format!("meta.k8s.io/{version}"));
             partial.insert("metadata", value.get("metadata").cloned().unwrap_or_default());
-            Ok(whole(code, content_type(encoding), text(&Value::Map(partial), encoding, pretty), warnings))
+            Ok(complete_response(code, content_type(encoding), text(&Value::Map(partial), encoding, pretty), warnings))
         }
         (Form::PartialObjectMetadata { version }, encoding) => {
             let mut out = Vec::with_capacity(bytes.len() + 128);
             append_partial(version, true, bytes, revision, &mut out)?;
-            Ok(whole(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
+            Ok(complete_response(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
         }
         (Form::Table { version }, encoding) => {
             let include = table::Include::parse(&request.options.include_object)?;
@@ -102,7 +117,7 @@ pub(crate) fn object(
             table::row(entry, version, include, bytes, revision, machinery.clock.wall(), &mut out)?;
             out.extend_from_slice(b"]}");
             let encoding = if encoding == Encoding::Yaml { encoding } else { Encoding::Json };
-            Ok(whole(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
+            Ok(complete_response(code, content_type(encoding), reencode(out, encoding, pretty), warnings))
         }
     }
 }
@@ -112,11 +127,11 @@ pub(crate) fn object(
 pub(crate) async fn written(
     machinery: &Machinery,
     request: &Request,
-    written: Written,
+    written: WriteResult,
     warnings: Vec<String>,
 ) -> Result<Response, Status> {
     let entry = &request.kind;
-    let code = if written.did == Did::Create { 201 } else { 200 };
+    let code = if written.kind == WriteKind::Create { 201 } else { 200 };
     let revision = written.revision;
     match (written.value, request.accept.form, request.accept.encoding) {
         (Some(mut value), Form::Object, Encoding::Protobuf) if entry.compiled.storage.is_none() => {
@@ -126,10 +141,15 @@ pub(crate) async fn written(
                 value.remove_path(&["metadata", "resourceVersion"]);
             }
             let message = protobuf_message(entry, &value)?;
-            Ok(whole(code, PROTOBUF, protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message), warnings))
+            Ok(complete_response(
+                code,
+                PROTOBUF,
+                protobuf::wrap(&entry.api_version, &entry.compiled.kind, &message),
+                warnings,
+            ))
         }
         _ => {
-            let stored = machinery.shown(request, written.stored).await?;
+            let stored = machinery.to_request_version(request, written.stored).await?;
             object(machinery, request, code, &stored, revision, warnings)
         }
     }
@@ -247,19 +267,19 @@ impl<'a> Items<'a> {
 
     /// Lists of custom objects are another type in Kubernetes: their items have a kind, and their metadata always has
     /// `continue`.
-    fn custom(&self) -> bool {
+    fn is_custom(&self) -> bool {
         self.partial.is_none() && self.entry.compiled.custom.is_some()
     }
 
     /// Whether the items are whole objects.
-    pub fn whole(&self) -> bool {
+    pub fn has_full_objects(&self) -> bool {
         self.partial.is_none()
     }
 
     pub fn push(&mut self, record: &Record) -> Result<(), Status> {
         self.chunks.separate(self.count, record.value.len() + 32);
         self.count += 1;
-        let custom = self.custom();
+        let custom = self.is_custom();
         let (bytes, revision, out) = (&record.value, record.mod_revision, &mut self.chunks.open);
         match self.partial {
             Some(version) => append_partial(version, true, bytes, revision, out),
@@ -274,7 +294,7 @@ impl<'a> Items<'a> {
         };
         let mut head = format!("{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{{").into_bytes();
         meta.write(&mut head);
-        if self.custom() && meta.continue_token.is_empty() {
+        if self.is_custom() && meta.continue_token.is_empty() {
             head.extend_from_slice(b",\"continue\":\"\"");
         }
         head.extend_from_slice(b"},\"items\":[");
@@ -328,7 +348,7 @@ fn list_protobuf(
     records: &[(Bytes, Arc<Record>)],
     meta: &ListMeta,
 ) -> Result<Vec<Bytes>, Status> {
-    enclose(&entry.api_version, &entry.compiled.list_kind, records, meta, |key, record| {
+    encode_list_envelope(&entry.api_version, &entry.compiled.list_kind, records, meta, |key, record| {
         machinery.messages.get(entry, key, record, || protobuf_message(entry, &value(entry, record)?))
     })
 }
@@ -340,13 +360,13 @@ fn list_partial_protobuf(
     meta: &ListMeta,
 ) -> Result<Vec<Bytes>, Status> {
     let api_version = format!("meta.k8s.io/{version}");
-    enclose(&api_version, "PartialObjectMetadataList", records, meta, |_, record| {
+    encode_list_envelope(&api_version, "PartialObjectMetadataList", records, meta, |_, record| {
         partial_message(entry, &with_metadata(entry, &record.value, record.mod_revision)?).map(Bytes::from)
     })
 }
 
 /// `List { metadata = 1, items = 2 }` in an envelope.
-fn enclose(
+fn encode_list_envelope(
     api_version: &str,
     kind: &str,
     records: &[(Bytes, Arc<Record>)],

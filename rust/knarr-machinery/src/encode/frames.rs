@@ -18,7 +18,7 @@ use crate::status::Status;
 
 /// The form of one watcher's frames.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Look {
+struct FrameFormat {
     accept: Accept,
     include: Include,
     /// Only the first frame of a stream contains a Table's column definitions.
@@ -33,7 +33,7 @@ pub(crate) fn register(
     include: Include,
 ) -> (EncodingId, Option<EncodingId>) {
     let one = |definitions: bool| {
-        let look = Look { accept, include, definitions };
+        let look = FrameFormat { accept, include, definitions };
         machinery.hub.encoding(entry.resource, identity(entry, look), || {
             encoder(Arc::clone(entry), look, Arc::clone(&machinery.clock))
         })
@@ -43,12 +43,12 @@ pub(crate) fn register(
 }
 
 /// Two encodings of a resource are equal if they have the same kind, version and form.
-fn identity(entry: &KindEntry, look: Look) -> u64 {
+fn identity(entry: &KindEntry, look: FrameFormat) -> u64 {
     let fixed = foldhash::fast::FixedState::with_seed(0);
     fixed.hash_one((entry.serial, entry.compiled.version.as_str(), entry.compiled.group.as_str(), look))
 }
 
-fn word(kind: Kind) -> &'static str {
+fn event_type(kind: Kind) -> &'static str {
     match kind {
         Kind::Added => "ADDED",
         Kind::Modified => "MODIFIED",
@@ -58,14 +58,14 @@ fn word(kind: Kind) -> &'static str {
     }
 }
 
-fn encoder(entry: Arc<KindEntry>, look: Look, clock: Arc<dyn Clock>) -> Encoder {
+fn encoder(entry: Arc<KindEntry>, look: FrameFormat, clock: Arc<dyn Clock>) -> Encoder {
     Arc::new(move |event| {
         // An object that cannot be encoded becomes an ERROR event, and the stream continues with the next one.
         frame(&entry, look, &*clock, event).unwrap_or_else(|status| error(look.accept, &status))
     })
 }
 
-fn frame(entry: &KindEntry, look: Look, clock: &dyn Clock, event: &HubEvent<'_>) -> Result<Bytes, Status> {
+fn frame(entry: &KindEntry, look: FrameFormat, clock: &dyn Clock, event: &HubEvent<'_>) -> Result<Bytes, Status> {
     match event.kind {
         Kind::Added | Kind::Modified | Kind::Deleted => {}
         Kind::Bookmark => return bookmark(entry, look, clock, event.revision, false),
@@ -79,7 +79,7 @@ fn frame(entry: &KindEntry, look: Look, clock: &dyn Clock, event: &HubEvent<'_>)
             Form::PartialObjectMetadata { .. } => object::with_metadata(entry, stored, revision)?,
             _ => object::value_of(entry, stored, revision)?,
         };
-        return protobuf_frame(entry, look, word(event.kind), &value);
+        return protobuf_frame(entry, look, event_type(event.kind), &value);
     }
     let mut out = Vec::with_capacity(stored.len() + 192);
     begin(event.kind, &mut out);
@@ -98,7 +98,7 @@ fn frame(entry: &KindEntry, look: Look, clock: &dyn Clock, event: &HubEvent<'_>)
 
 fn begin(kind: Kind, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"type\":\"");
-    out.extend_from_slice(word(kind).as_bytes());
+    out.extend_from_slice(event_type(kind).as_bytes());
     out.extend_from_slice(b"\",\"object\":");
 }
 
@@ -118,7 +118,7 @@ pub(crate) fn error(accept: Accept, status: &Status) -> Bytes {
     end(out)
 }
 
-fn protobuf_frame(entry: &KindEntry, look: Look, word: &str, value: &Value) -> Result<Bytes, Status> {
+fn protobuf_frame(entry: &KindEntry, look: FrameFormat, word: &str, value: &Value) -> Result<Bytes, Status> {
     let object = match look.accept.form {
         Form::PartialObjectMetadata { version } => {
             let message = object::partial_message(entry, value)?;
@@ -135,7 +135,7 @@ fn protobuf_frame(entry: &KindEntry, look: Look, word: &str, value: &Value) -> R
 /// An object of the kind with only a revision, like Kubernetes' bookmarks.
 fn bookmark(
     entry: &KindEntry,
-    look: Look,
+    look: FrameFormat,
     clock: &dyn Clock,
     revision: Revision,
     initial: bool,
@@ -148,7 +148,7 @@ fn bookmark(
         value.set_path(&["metadata", "annotations", "k8s.io/initial-events-end"], "true");
     }
     if look.accept.encoding == Encoding::Protobuf && !matches!(look.accept.form, Form::Table { .. }) {
-        return protobuf_frame(entry, look, word(Kind::Bookmark), &value);
+        return protobuf_frame(entry, look, event_type(Kind::Bookmark), &value);
     }
     let mut out = Vec::with_capacity(256);
     begin(Kind::Bookmark, &mut out);

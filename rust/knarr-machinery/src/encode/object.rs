@@ -19,12 +19,12 @@ pub(crate) const YAML: &str = "application/yaml";
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// An unreadable stored record: the store is damaged, or a bug wrote it.
-fn damaged(error: impl std::fmt::Display) -> Status {
+fn corrupt_record(error: impl std::fmt::Display) -> Status {
     Status::internal(format_args!("a stored object cannot be read: {error}"))
 }
 
 pub(crate) fn read(bytes: &[u8]) -> Result<StoredRef<'_>, Status> {
-    stored::decode(bytes).map_err(damaged)
+    stored::decode(bytes).map_err(corrupt_record)
 }
 
 /// The complete object of a record, in the form of `entry`.
@@ -34,11 +34,11 @@ pub(crate) fn value(entry: &KindEntry, record: &Record) -> Result<Value, Status>
 
 pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     let record = read(bytes)?;
-    if let Some(version) = entry.converted().and_then(|custom| custom.converted_from(record.version())) {
+    if let Some(version) = entry.webhook_converted().and_then(|custom| custom.conversion_source(record.version())) {
         // The caller must convert the record to the request's version first.
         return Err(Status::internal(format_args!("an object of version {version} was read without its webhook")));
     }
-    let stored = record.to_value(revision).map_err(damaged)?;
+    let stored = record.to_value(revision).map_err(corrupt_record)?;
     let mut whole = Map::with_capacity(8);
     whole.insert("kind", entry.compiled.kind.clone());
     whole.insert("apiVersion", entry.api_version.clone());
@@ -57,7 +57,7 @@ pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> R
 
 /// The same for readers that need nothing but the metadata of custom objects. A webhook need not convert them first.
 pub(crate) fn with_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
-    if entry.converted().is_none() {
+    if entry.webhook_converted().is_none() {
         return value_of(entry, bytes, revision);
     }
     let mut object = fields(&read(bytes)?, revision)?;
@@ -70,18 +70,18 @@ pub(crate) fn with_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision)
 /// The object of a record in the stored version, without kind and apiVersion. `entry` is another version of it.
 pub(crate) fn stored_value(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     let record = read(bytes)?;
-    let value = record.to_value(revision).map_err(damaged)?;
+    let value = record.to_value(revision).map_err(corrupt_record)?;
     let stored = entry.compiled.storage.as_ref().map_or("", |storage| &storage.version);
     Ok(match value {
         Value::Map(fields) if !record.version().is_empty() && record.version() != stored => {
-            Value::Map(entry.forms.renewed(record.version(), fields))
+            Value::Map(entry.forms.to_storage_version(record.version(), fields))
         }
         value => value,
     })
 }
 
 /// Returns the object with kind and apiVersion as its first fields.
-pub(crate) fn typed(kind: &Kind, object: &Value) -> Value {
+pub(crate) fn with_type_meta(kind: &Kind, object: &Value) -> Value {
     let fields = object.as_map();
     let mut whole = Map::with_capacity(fields.map_or(0, Map::len) + 2);
     whole.insert("kind", kind.kind.clone());
@@ -96,7 +96,7 @@ pub(crate) fn typed(kind: &Kind, object: &Value) -> Value {
 
 /// The fields of a record as it was written.
 pub(crate) fn fields(record: &StoredRef<'_>, revision: Revision) -> Result<Value, Status> {
-    record.to_value(revision).map_err(damaged)
+    record.to_value(revision).map_err(corrupt_record)
 }
 
 /// Appends an object as JSON. Without `head`, it is an item of a list, which does not repeat kind and apiVersion.
@@ -108,7 +108,7 @@ pub(crate) fn append_json(
     out: &mut Vec<u8>,
 ) -> Result<(), Status> {
     let stored = read(bytes)?;
-    if !entry.compiled.stands_in(stored.version()) {
+    if !entry.compiled.can_serve_unchanged(stored.version()) {
         let mut value = value_of(entry, bytes, revision)?;
         if !with_head && let Some(map) = value.as_map_mut() {
             map.remove("kind");
@@ -166,7 +166,7 @@ pub(crate) fn append_partial(
     }
     append_revision(revision, out);
     // `before` has opened the object and its metadata, and ends within a string: `after` begins with its closing quote.
-    let end = end_of_metadata(after).ok_or_else(|| damaged("metadata does not end"))?;
+    let end = end_of_metadata(after).ok_or_else(|| corrupt_record("metadata does not end"))?;
     out.extend_from_slice(&after[..end]);
     out.push(b'}');
     Ok(())
@@ -199,7 +199,7 @@ fn end_of_metadata(after: &[u8]) -> Option<usize> {
 
 /// The protobuf message of an object, without its envelope.
 pub(crate) fn protobuf_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8>, Status> {
-    protobuf::encode(&entry.compiled.types, entry.compiled.type_id, value).map_err(damaged)
+    protobuf::encode(&entry.compiled.types, entry.compiled.type_id, value).map_err(corrupt_record)
 }
 
 /// The protobuf message PartialObjectMetadata: field 1 is the metadata.
@@ -207,9 +207,9 @@ pub(crate) fn partial_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8
     let types = &entry.compiled.types;
     let id = types
         .id("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta")
-        .ok_or_else(|| damaged("ObjectMeta is not in the type table"))?;
+        .ok_or_else(|| corrupt_record("ObjectMeta is not in the type table"))?;
     let metadata = value.get("metadata").cloned().unwrap_or_default();
-    let inner = protobuf::encode(types, id, &metadata).map_err(damaged)?;
+    let inner = protobuf::encode(types, id, &metadata).map_err(corrupt_record)?;
     let mut out = Vec::with_capacity(inner.len() + 8);
     proto::bytes(1, &inner, &mut out);
     Ok(out)

@@ -13,12 +13,12 @@ use crate::encode::object;
 use crate::machinery::Machinery;
 use crate::request::{Request, Response, Verb};
 use crate::status::Status;
-use crate::write::admit::Asked;
+use crate::write::admit::HookCache;
 use crate::write::allocate;
 use crate::write::body;
-use crate::write::commit::{Committed, Reads, TRIES, invalid};
+use crate::write::commit::{CommitOutcome, Reads, TRIES, invalid};
 use crate::write::meta;
-use crate::write::result::{Did, Written};
+use crate::write::result::{WriteKind, WriteResult};
 
 /// Number of names that are tried for one generateName before the client must retry (apiserver's
 /// maxNameGenerationCreateAttempts).
@@ -30,13 +30,13 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
     let (mut value, mut warnings) = (object.value, object.warnings);
     entry.compiled.default(&mut value);
-    machinery.received_object(entry, &value);
+    machinery.audit_object(entry, &value);
     let revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
     meta::wipe_system_fields(&mut value);
     meta::ensure_namespace(entry, &request.namespace, &mut value)?;
     warnings.extend(meta::dedup_owners(&mut value));
     let manager = Manager::new(request.options.manager(), "", entry.api_version.clone());
-    let mut value = machinery.owned(entry, None, value, &manager).await;
+    let mut value = machinery.update_managed_fields(entry, None, value, &manager).await;
     if revision != 0 {
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
@@ -55,7 +55,7 @@ pub(crate) async fn store_new(
     value: Value,
     dry_run: bool,
     warnings: &mut Vec<String>,
-) -> Result<Written, Status> {
+) -> Result<WriteResult, Status> {
     let entry = &request.kind;
     let generates = meta::name(&value).is_empty() && !meta::text(&value, "generateName").is_empty();
     let mut stale = 0;
@@ -66,7 +66,7 @@ pub(crate) async fn store_new(
         created: machinery.clock.wall(),
         suffix: meta::generated_name(machinery, ""),
         name: None,
-        asked: Asked::default(),
+        asked: HookCache::default(),
     };
     loop {
         warnings.truncate(said);
@@ -82,14 +82,14 @@ pub(crate) async fn store_new(
         if let Some(custom) = &entry.compiled.custom {
             custom.default_status(&mut new);
         }
-        meta::canonical(&mut new);
+        meta::canonicalize(&mut new);
         let name = meta::name(&new).to_owned();
         let key = entry.key(&request.namespace, &name);
         let stored = machinery.to_stored(entry, &new).await?;
         if dry_run {
             machinery.barrier().await?;
             if let Some(existing) = machinery.get_record(&key)? {
-                return Err(exists(request, &name, &existing.value, generates));
+                return Err(already_exists(request, &name, &existing.value, generates));
             }
             return Ok(created(stored, new, Revision(0)));
         }
@@ -97,17 +97,17 @@ pub(crate) async fn store_new(
             .put(entry, &key, Revision(0), (&mut new, stored), &reads, allocate::extra(claims).and(counted))
             .await?;
         match committed {
-            Committed::Done(revision) => return Ok(created(stored, new, revision)),
-            Committed::Changed(existing) => {
+            CommitOutcome::Done(revision) => return Ok(created(stored, new, revision)),
+            CommitOutcome::Changed(existing) => {
                 names += 1;
                 draft.name = None;
                 if !generates || names == NAME_TRIES {
                     let existing = existing.map(|record| record.value.clone()).unwrap_or_default();
-                    return Err(exists(request, &name, &existing, generates));
+                    return Err(already_exists(request, &name, &existing, generates));
                 }
             }
-            Committed::TooLarge => return Err(Status::too_large_for_store()),
-            Committed::Stale => {
+            CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
+            CommitOutcome::Stale => {
                 stale += 1;
                 if stale == TRIES {
                     return Err(Status::server_timeout(entry.name(), "create", 1));
@@ -125,7 +125,7 @@ fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads
     let entry = registry.stored(&by.group, &by.plural).ok_or_else(Status::no_such_path)?;
     let key = entry.key("", &by.name);
     let record = machinery.get_record(&key)?.ok_or_else(Status::no_such_path)?;
-    if object::read(&record.value)?.deleting() {
+    if object::read(&record.value)?.is_deleting() {
         let why = "create not allowed while custom resource definition is terminating";
         return Err(Status::forbidden(request.kind.name(), meta::name(new), why));
     }
@@ -133,17 +133,17 @@ fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads
     Ok(())
 }
 
-fn created(stored: Bytes, value: Value, revision: Revision) -> Written {
-    Written { did: Did::Create, stored, value: Some(value), revision }
+fn created(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
+    WriteResult { kind: WriteKind::Create, stored, value: Some(value), revision }
 }
 
-fn exists(request: &Request, name: &str, existing: &[u8], generated: bool) -> Status {
+fn already_exists(request: &Request, name: &str, existing: &[u8], generated: bool) -> Status {
     let mut status = if generated {
         Status::generate_name_conflict(request.kind.name(), name)
     } else {
         Status::already_exists(request.kind.name(), name)
     };
-    if object::read(existing).is_ok_and(|stored| stored.deleting()) {
+    if object::read(existing).is_ok_and(|stored| stored.is_deleting()) {
         status.message = format!("object is being deleted: {}", status.message);
     }
     status
@@ -157,7 +157,7 @@ struct Draft {
     suffix: String,
     /// The name from generateName, until it turns out to be taken.
     name: Option<String>,
-    asked: Asked,
+    asked: HookCache,
 }
 
 /// Turns a decoded object into one that can be stored.
@@ -172,8 +172,8 @@ async fn complete(
     let compiled = &request.kind.compiled;
     machinery.admit(request, Operation::Create, value, None, &draft.suffix, reads)?;
     let (step, asked) = (HookSteps::MUTATE, &mut draft.asked);
-    let mut errors = machinery.hook(request, step, Verb::Create, value, None, (asked, warnings)).await?;
-    machinery.change_by_webhooks(request, value, None, &draft.suffix, reads, warnings).await?;
+    let mut errors = machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?;
+    machinery.run_mutating_webhooks(request, value, None, &draft.suffix, reads, warnings).await?;
     warnings.extend(meta::dedup_owners(value));
     meta::fill_system_fields(value, &draft.uid, draft.created);
     if meta::name(value).is_empty() {
@@ -185,11 +185,11 @@ async fn complete(
     }
     compiled.prepare_create(value);
     let (step, asked) = (HookSteps::PREPARE_CREATE, &mut draft.asked);
-    errors.extend(machinery.hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
+    errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
     let claims = allocate::allocate(machinery, request, value, None)?;
     validate(machinery, request, value, errors, (&mut draft.asked, warnings)).await?;
-    machinery.admit_valid(request, Operation::Create, value, None, reads)?;
-    machinery.check_by_webhooks(request, Some(value), None, warnings).await?;
+    machinery.validate_admission(request, Operation::Create, value, None, reads)?;
+    machinery.run_validating_webhooks(request, Some(value), None, warnings).await?;
     warnings.extend(machinery.admission_warnings(request, Operation::Create, value, None, reads)?);
     Ok(claims)
 }
@@ -199,13 +199,13 @@ async fn validate(
     request: &Request,
     value: &mut Value,
     mut errors: Vec<FieldError>,
-    (asked, warnings): (&mut Asked, &mut Vec<String>),
+    (asked, warnings): (&mut HookCache, &mut Vec<String>),
 ) -> Result<(), Status> {
     let compiled = &request.kind.compiled;
     errors.extend(compiled.validate_create(value));
     if errors.is_empty() {
         let step = HookSteps::VALIDATE_CREATE;
-        errors.extend(machinery.hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
+        errors.extend(machinery.call_hook(request, step, Verb::Create, value, None, (asked, warnings)).await?);
     }
     if !errors.is_empty() {
         return Err(invalid(&request.kind, meta::name(value), &errors));

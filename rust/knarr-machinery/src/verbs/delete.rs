@@ -11,7 +11,7 @@
 use knarr_base::WallTime;
 use knarr_schema::FieldError;
 use knarr_schema::admission::Operation;
-use knarr_schema::behavior::{Deletion, Going};
+use knarr_schema::behavior::{DeleteAction, Deletion};
 use knarr_schema::doc::Dependents;
 use knarr_schema::metadata::{FOREGROUND, ORPHAN};
 use knarr_store::Record;
@@ -26,14 +26,14 @@ use crate::status::{Resource, Status};
 use crate::verbs::list::{self, Selection};
 use crate::write::allocate;
 use crate::write::body;
-use crate::write::commit::{Committed, Extra, Reads, TRIES, join_all};
+use crate::write::commit::{CommitOutcome, ExtraOps, Reads, TRIES, join_all};
 use crate::write::meta;
-use crate::write::result::{Did, Written};
+use crate::write::result::{WriteKind, WriteResult};
 
 /// 9999-12-31T23:59:59Z, the latest possible deletionTimestamp, because a grace period may be any number.
 const CALENDAR_END: WallTime = WallTime(253_402_300_799_000_000);
 /// How many objects a deletecollection deletes concurrently.
-const SIDE_BY_SIDE: usize = 64;
+const CONCURRENT_DELETES: usize = 64;
 
 /// Validated DeleteOptions.
 #[derive(Clone, Debug, Default)]
@@ -47,7 +47,7 @@ struct DeleteOptions {
 
 impl DeleteOptions {
     /// Copies these options into those of the request, where webhooks see them.
-    fn show(&self, shown: &mut Options) {
+    fn copy_into(&self, shown: &mut Options) {
         shown.dry_run = if self.dry_run { vec!["All".into()] } else { Vec::new() };
         shown.grace_period_seconds = self.grace_period_seconds;
         shown.orphan_dependents = self.orphan_dependents;
@@ -66,10 +66,10 @@ pub(crate) async fn delete(machinery: &Machinery, request: &Request) -> Result<R
     let options = options(machinery, request)?;
     let mut said = Vec::new();
     let entry = &request.kind;
-    let written = one(machinery, request, &request.namespace, &request.name, &options, &mut said).await?;
-    let stored = machinery.shown(request, written.stored).await?;
+    let written = delete_object(machinery, request, &request.namespace, &request.name, &options, &mut said).await?;
+    let stored = machinery.to_request_version(request, written.stored).await?;
     said.extend(warnings(request, &options));
-    let removed = written.did == Did::Remove;
+    let removed = written.kind == WriteKind::Remove;
     if !removed || entry.compiled.returns_deleted {
         // 202 tells a client that requested foreground deletion that it is in progress.
         let code = if !removed && options.orphan_dependents == Some(false) { 202 } else { 200 };
@@ -102,7 +102,7 @@ fn options(machinery: &Machinery, request: &Request) -> Result<DeleteOptions, St
         const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
         let body = body::decode_typed(machinery, TYPE, "DeleteOptions", &request.body, &request.content_type)?;
         let api_version = "meta.k8s.io/__internal"; // as in the events of kube-apiserver
-        machinery.received(crate::Received::Object { api_version, kind: "DeleteOptions", object: &body });
+        machinery.audit_body(crate::RequestBody::Object { api_version, kind: "DeleteOptions", object: &body });
         let text = |path: &[&str]| body.path(path).and_then(Value::as_str).map(Into::into);
         let given = |field: &str| body.get(field).filter(|value| !value.is_null());
         // If there is a body, the query is ignored, except for a dry run.
@@ -145,14 +145,14 @@ fn options(machinery: &Machinery, request: &Request) -> Result<DeleteOptions, St
     Ok(options)
 }
 
-async fn one(
+async fn delete_object(
     machinery: &Machinery,
     request: &Request,
     namespace: &str,
     name: &str,
     options: &DeleteOptions,
     said: &mut Vec<String>,
-) -> Result<Written, Status> {
+) -> Result<WriteResult, Status> {
     let entry = &request.kind;
     let key = entry.key(namespace, name);
     let mut current = machinery.get_record(&key)?;
@@ -166,28 +166,28 @@ async fn one(
         let mut asked = request.clone();
         asked.name = name.into();
         asked.namespace = namespace.into();
-        options.show(&mut asked.options);
+        options.copy_into(&mut asked.options);
         machinery.admit(&asked, Operation::Delete, &mut looked_at, Some(&old), "", &mut reads)?;
-        machinery.admit_valid(&asked, Operation::Delete, &old, Some(&old), &mut reads)?;
-        machinery.check_by_webhooks(&asked, None, Some(&old), said).await?;
-        let mut written = Written::unchanged(&record);
+        machinery.validate_admission(&asked, Operation::Delete, &old, Some(&old), &mut reads)?;
+        machinery.run_validating_webhooks(&asked, None, Some(&old), said).await?;
+        let mut written = WriteResult::unchanged(&record);
         let write = match plan(request, &old, options, machinery.clock.wall()) {
-            Going::Leave => None,
-            Going::Remove => {
-                written.did = Did::Remove;
+            DeleteAction::Leave => None,
+            DeleteAction::Remove => {
+                written.kind = WriteKind::Remove;
                 let counted = machinery.count(&asked, Operation::Delete, (None, Some(&old)), &mut reads)?;
                 Some((None, allocate::extra(allocate::release(machinery, request, &old)).and(counted)))
             }
-            Going::Mark(mut new) => {
-                meta::canonical(&mut new);
+            DeleteAction::Mark(mut new) => {
+                meta::canonicalize(&mut new);
                 let marked = machinery.to_stored(entry, &new).await?;
-                let write = (marked != written.stored).then(|| (Some(marked.clone()), Extra::default()));
+                let write = (marked != written.stored).then(|| (Some(marked.clone()), ExtraOps::default()));
                 written.stored = marked;
                 write
             }
         };
         let Some((value, extra)) = write.filter(|_| !options.dry_run) else {
-            match machinery.replaced(&key, &record).await? {
+            match machinery.newer_record(&key, &record).await? {
                 None => return Ok(written),
                 Some(now) => current = now,
             }
@@ -195,10 +195,10 @@ async fn one(
         };
         current = match machinery.commit(&key, record.mod_revision, value, &reads, extra).await? {
             // The response has the revision at which the object was marked or removed.
-            Committed::Done(revision) => return Ok(Written { revision, ..written }),
-            Committed::Changed(now) => now,
-            Committed::Stale => machinery.get_record(&key)?,
-            Committed::TooLarge => return Err(Status::too_large_for_store()),
+            CommitOutcome::Done(revision) => return Ok(WriteResult { revision, ..written }),
+            CommitOutcome::Changed(now) => now,
+            CommitOutcome::Stale => machinery.get_record(&key)?,
+            CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
         };
     }
     Err(Status::modified(entry.name(), name))
@@ -244,7 +244,7 @@ fn check_preconditions(
     Ok(())
 }
 
-fn plan(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) -> Going {
+fn plan(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) -> DeleteAction {
     let entry = &request.kind;
     let behavior = entry.compiled.behavior();
     if let Some(going) = behavior.and_then(|behavior| behavior.delete(old, &options.deletion(now))) {
@@ -255,13 +255,13 @@ fn plan(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) 
     let asked = options.grace_period_seconds.map(|seconds| if seconds < 0 { 1 } else { seconds });
     if let Some(granted) = behavior.and_then(|behavior| behavior.grace_seconds(old, asked)) {
         match grace(old, asked, granted, now) {
-            Grace::Pending => return Going::Leave,
+            Grace::Pending => return DeleteAction::Leave,
             Grace::None => {}
             Grace::Period { seconds, until } => {
                 meta::set(&mut new, "deletionTimestamp", meta::timestamp(until));
                 meta::set(&mut new, "deletionGracePeriodSeconds", seconds);
                 let generation = meta::generation(old);
-                if !meta::deleting(old) && generation > 0 {
+                if !meta::is_deleting(old) && generation > 0 {
                     meta::set(&mut new, "generation", generation + 1);
                 }
                 graceful = Some(seconds);
@@ -274,23 +274,23 @@ fn plan(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) 
     }
     let held = meta::has_finalizers(&new);
     if graceful.is_some_and(|seconds| seconds > 0) || (graceful.is_some() && held) {
-        return Going::Mark(new);
+        return DeleteAction::Mark(new);
     }
     if !held {
-        return Going::Remove;
+        return DeleteAction::Remove;
     }
-    if meta::deleting(old) && finalizers.is_none() && meta::grace_period(old) == Some(0) {
-        return Going::Leave;
+    if meta::is_deleting(old) && finalizers.is_none() && meta::grace_period(old) == Some(0) {
+        return DeleteAction::Leave;
     }
     let generation = meta::generation(&new);
-    if !meta::deleting(old) && generation > 0 {
+    if !meta::is_deleting(old) && generation > 0 {
         meta::set(&mut new, "generation", generation + 1);
     }
-    if !meta::deleting(old) || meta::text(old, "deletionTimestamp") > meta::timestamp(now).as_str() {
+    if !meta::is_deleting(old) || meta::text(old, "deletionTimestamp") > meta::timestamp(now).as_str() {
         meta::set(&mut new, "deletionTimestamp", meta::timestamp(now));
     }
     meta::set(&mut new, "deletionGracePeriodSeconds", 0);
-    Going::Mark(new)
+    DeleteAction::Mark(new)
 }
 
 enum Grace {
@@ -309,7 +309,7 @@ fn grace(old: &Value, asked: Option<i64>, granted: i64, now: WallTime) -> Grace 
     let after = |at: WallTime, seconds: i64| {
         WallTime(at.0.saturating_add(seconds.saturating_mul(1_000_000)).min(CALENDAR_END.0))
     };
-    if meta::deleting(old) {
+    if meta::is_deleting(old) {
         let Some(running) = meta::grace_period(old).filter(|seconds| *seconds != 0) else { return Grace::None };
         let Some(seconds) = asked.filter(|seconds| *seconds < running) else { return Grace::Pending };
         // The deadline moves by the difference, but never into the past.
@@ -358,7 +358,7 @@ pub(crate) async fn collection(machinery: &Machinery, request: &Request) -> Resu
     let options = options(machinery, request)?;
     let listed = list::find(machinery, request, &selection).await?;
     let mut warned = warnings(request, &options);
-    for some in listed.records.chunks(SIDE_BY_SIDE) {
+    for some in listed.records.chunks(CONCURRENT_DELETES) {
         let deletions: Vec<_> = some
             .iter()
             .map(|(key, _)| {
@@ -385,7 +385,7 @@ async fn delete_listed(
     options: &DeleteOptions,
 ) -> Result<Vec<String>, Status> {
     let mut said = Vec::new();
-    match one(machinery, request, namespace, name, options, &mut said).await {
+    match delete_object(machinery, request, namespace, name, options, &mut said).await {
         Ok(_) => Ok(said),
         // Somebody else has deleted it, so the goal is reached.
         Err(status) if status.reason == "NotFound" => Ok(said),

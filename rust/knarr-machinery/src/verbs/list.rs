@@ -12,7 +12,7 @@ use knarr_watch::StoredLabels;
 use crate::encode::answer;
 use crate::encode::object::ListMeta;
 use crate::machinery::Machinery;
-use crate::registry::{KindEntry, LOOKED_UP};
+use crate::registry::{INDEXED_FIELD, KindEntry};
 use crate::request::{Options, Request, Response};
 use crate::status::Status;
 use crate::verbs::continue_token::Continue;
@@ -28,12 +28,12 @@ const CONTINUE_TOO_OLD: &str = "The provided continue parameter is too old to di
 pub(crate) async fn get(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     let wanted = parse_revision(&request.options.resource_version)
         .map_err(|why| Status::bad_request(format!("invalid resource version: {why}")))?;
-    machinery.reach(request.options.at_least(wanted)).await?;
+    machinery.wait_for_revision(request.options.min_revision(wanted)).await?;
     let entry = &request.kind;
     let record = machinery
         .get_record(&entry.key(&request.namespace, &request.name))?
         .ok_or_else(|| Status::not_found(entry.name(), &request.name))?;
-    let stored = machinery.shown(request, record.value.clone()).await?;
+    let stored = machinery.to_request_version(request, record.value.clone()).await?;
     answer::object(machinery, request, 200, &stored, record.mod_revision, Vec::new())
 }
 
@@ -69,7 +69,7 @@ impl Selection {
             FieldSelector::parse(&options.field_selector).map_err(|error| Status::bad_request(error.to_string()))?;
         check_fields(&request.kind, &fields)?;
         let fields = match &request.kind.compiled.storage {
-            Some(_) => fields.renamed(|field| KindEntry::selector_to_stored(&request.kind.compiled, field)),
+            Some(_) => fields.rename_fields(|field| KindEntry::selector_to_stored(&request.kind.compiled, field)),
             None => fields,
         };
         let mut name = fields.requires_equal("metadata.name").map(str::to_owned);
@@ -96,7 +96,7 @@ impl Selection {
     }
 
     /// Whether comparing one object takes too long to do it under the store's lock.
-    fn is_long(&self) -> bool {
+    fn is_expensive(&self) -> bool {
         let labels = self.labels.requirements().iter().map(|term| term.values.len().max(1));
         labels.sum::<usize>() + self.fields.terms().len() > 64
     }
@@ -200,7 +200,7 @@ pub(crate) fn check_options(options: &Options, watch: bool) -> Result<(), Status
 }
 
 /// A page of a list.
-pub(crate) struct Listed {
+pub(crate) struct ListPage {
     pub records: Vec<(Bytes, Arc<Record>)>,
     pub meta: ListMeta,
 }
@@ -208,14 +208,14 @@ pub(crate) struct Listed {
 pub(crate) async fn list(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     check_options(&request.options, false)?;
     let selection = Selection::parse(request)?;
-    if request.kind.converted().is_some() {
+    if request.kind.webhook_converted().is_some() {
         let listed = find(machinery, request, &selection).await?;
         return answer::list(machinery, request, &listed.records, &listed.meta);
     }
     let plan = plan(machinery, request, &selection).await?;
     if let Some(mut items) = answer::Items::of(request) {
         let everything = selection.selects_all() && plan.at.is_none() && plan.limit == 0 && plan.only.is_none();
-        if everything && items.whole() {
+        if everything && items.has_full_objects() {
             let (parts, range) = ((&*machinery.store, &*machinery.hub), (&plan.from, &plan.to));
             if let Some((kept, revision)) = machinery.lists.items(parts, &request.kind, range, machinery.second())? {
                 return Ok(items.finish_with(&ListMeta { revision, ..ListMeta::default() }, kept));
@@ -229,10 +229,10 @@ pub(crate) async fn list(machinery: &Machinery, request: &Request) -> Result<Res
 }
 
 /// Reads the selected objects of a list: one page if there is a limit.
-pub(crate) async fn find(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<Listed, Status> {
+pub(crate) async fn find(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<ListPage, Status> {
     let plan = plan(machinery, request, selection).await?;
     let entry = &request.kind;
-    if entry.converted().is_none() {
+    if entry.webhook_converted().is_none() {
         return collect(machinery, entry, selection, &plan);
     }
     // Labels and fields may differ between versions, so objects are selected after their conversion. A page with a selector
@@ -241,7 +241,7 @@ pub(crate) async fn find(machinery: &Machinery, request: &Request, selection: &S
     if let Some(name) = &selection.name {
         listed.records.retain(|(key, _)| entry.split_key(key).1 == name);
     }
-    machinery.all_shown(request, &mut listed.records).await?;
+    machinery.all_to_request_version(request, &mut listed.records).await?;
     if !selection.selects_all() {
         listed.records.retain(|(key, record)| selection.matches(entry, key, record));
         listed.meta.remaining = None;
@@ -284,10 +284,10 @@ async fn plan(machinery: &Machinery, request: &Request, selection: &Selection) -
         from = start;
         at = u64::try_from(token.revision).ok().map(Revision);
         // The previous page may have come from a member that was ahead of this one.
-        machinery.reach(at.map(|at| at.0)).await?;
+        machinery.wait_for_revision(at.map(|at| at.0)).await?;
         continued = Some(token);
     } else {
-        machinery.reach(options.at_least(wanted)).await?;
+        machinery.wait_for_revision(options.min_revision(wanted)).await?;
         let exact = options.resource_version_match == "Exact"
             || (options.resource_version_match.is_empty() && limit > 0 && wanted > 0);
         at = exact.then_some(Revision(wanted));
@@ -297,24 +297,24 @@ async fn plan(machinery: &Machinery, request: &Request, selection: &Selection) -
     Ok(Plan { from, to, at, at_least: Revision(wanted), limit, only, continued })
 }
 
-fn collect(machinery: &Machinery, entry: &KindEntry, selection: &Selection, plan: &Plan) -> Result<Listed, Status> {
+fn collect(machinery: &Machinery, entry: &KindEntry, selection: &Selection, plan: &Plan) -> Result<ListPage, Status> {
     let mut records = Vec::new();
     let meta = read(machinery, entry, selection, plan, &mut |key, record| {
         records.push((key.clone(), Arc::clone(record)));
         Ok(())
     })?;
-    Ok(Listed { records, meta })
+    Ok(ListPage { records, meta })
 }
 
 /// Must only copy the record, because a writer may be waiting for the lock.
-type Take<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> Result<(), Status> + 'a;
+type Visitor<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> Result<(), Status> + 'a;
 
 fn read(
     machinery: &Machinery,
     entry: &KindEntry,
     selection: &Selection,
     plan: &Plan,
-    take: &mut Take<'_>,
+    take: &mut Visitor<'_>,
 ) -> Result<ListMeta, Status> {
     let store = &machinery.store;
     if let Some(key) = &plan.only {
@@ -326,7 +326,7 @@ fn read(
         }
         return Ok(ListMeta { revision, ..ListMeta::default() });
     }
-    if let Some(revision) = looked_up(machinery, entry, selection, plan, take)? {
+    if let Some(revision) = read_by_index(machinery, entry, selection, plan, take)? {
         return Ok(ListMeta { revision, ..ListMeta::default() });
     }
     let all = selection.selects_all();
@@ -346,7 +346,7 @@ fn read(
         failed = take(key, record);
         failed.is_ok()
     };
-    let visited = if selection.is_long() {
+    let visited = if selection.is_expensive() {
         let mut records = Vec::new();
         let visited = store.visit(KeySpace::Cluster, &plan.from, &plan.to, plan.at, &mut |key, record| {
             records.push((key.clone(), Arc::clone(record)));
@@ -380,19 +380,19 @@ fn read(
 
 /// Reads the objects that an index finds, so that a request for one node's pods does not search all of them. None if
 /// the list is of another kind; then nothing has been read.
-fn looked_up(
+fn read_by_index(
     machinery: &Machinery,
     entry: &KindEntry,
     selection: &Selection,
     plan: &Plan,
-    take: &mut Take<'_>,
+    take: &mut Visitor<'_>,
 ) -> Result<Option<Revision>, Status> {
     // Objects without a value are not in any index.
-    let value = selection.fields.requires_equal(LOOKED_UP).filter(|value| !value.is_empty());
+    let value = selection.fields.requires_equal(INDEXED_FIELD).filter(|value| !value.is_empty());
     let (Some(value), None, None) = (value, &plan.at, &plan.continued) else {
         return Ok(None);
     };
-    let Some((revision, mut keys)) = machinery.hub.select(entry.resource, LOOKED_UP, value, plan.at_least) else {
+    let Some((revision, mut keys)) = machinery.hub.select(entry.resource, INDEXED_FIELD, value, plan.at_least) else {
         return Ok(None);
     };
     keys.retain(|key| *key >= plan.from && (plan.to.is_empty() || *key < plan.to));

@@ -18,7 +18,7 @@ use knarr_store::{Cmp, Compare, KeySpace, Op, StoreError, Txn};
 use knarr_value::time::Timestamp;
 use knarr_value::{Str, Value, stored};
 
-use crate::cache::renewals::{Known, filled};
+use crate::cache::renewals::{RenewalTemplate, split_at_quote};
 use crate::encode::answer;
 use crate::machinery::Machinery;
 use crate::request::{Encoding, Request, Response};
@@ -27,37 +27,39 @@ use crate::status::Status;
 use crate::write::admit::admission;
 use crate::write::body;
 use crate::write::commit::Reads;
-use crate::write::result::{Did, Written};
+use crate::write::result::{WriteKind, WriteResult};
 
 /// The positions at which the texts of fields with this name begin.
-fn places(text: &[u8], field: &str) -> Vec<usize> {
+fn field_offsets(text: &[u8], field: &str) -> Vec<usize> {
     let name = format!("\"{field}\":\"");
     let found = text.windows(name.len()).enumerate().filter(|(_, window)| *window == name.as_bytes());
     found.map(|(at, _)| at + name.len()).collect()
 }
 
 /// The position at which the field's text begins, if its name occurs nowhere else, including in other texts.
-fn only_place(text: &[u8], field: &str) -> Option<usize> {
+fn unique_field_offset(text: &[u8], field: &str) -> Option<usize> {
     let once = text.windows(field.len()).filter(|window| *window == field.as_bytes()).count() == 1;
-    places(text, field).first().copied().filter(|_| once)
+    field_offsets(text, field).first().copied().filter(|_| once)
 }
 
-fn canonical(time: &str) -> bool {
+fn is_canonical_time(time: &str) -> bool {
     Timestamp::parse(time).is_ok_and(|read| read.rfc3339_micros() == time)
 }
 
 /// Processes an update if it is a known one with another time. None: it must take the normal path.
 pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Option<Response>, Status> {
     let entry = &request.kind;
-    if entry.compiled.renewed.is_empty() {
+    if entry.compiled.heartbeat_path.is_empty() {
         return Ok(None);
     }
     // Webhooks and policies see every update.
-    if machinery.configured().concerns(&entry.compiled.group, &entry.compiled.plural) {
+    if machinery.admission_config().may_match(&entry.compiled.group, &entry.compiled.plural) {
         return Ok(None);
     }
     let key = entry.key(&request.namespace, &request.name);
-    let Some(known) = machinery.renewals.find(&key).filter(|known| known.is_sent_as(request)) else { return Ok(None) };
+    let Some(known) = machinery.renewals.find(&key).filter(|known| known.matches_request(request)) else {
+        return Ok(None);
+    };
     let Some((revision, time)) = known.read(&request.body) else { return Ok(None) };
     let Some(record) = machinery.get_record(&key)? else { return Ok(None) };
     let expected = record.mod_revision;
@@ -66,7 +68,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     let owned = known.owned_at..known.owned_at + now.len();
     let same = (expected.0, revision) == (known.revision.load(Ordering::Relaxed), expected.0);
     // The normal path slows down writers whose large versions outrun compaction.
-    if !same || !canonical(time) || record.value.len() > UNMETERED_BYTES_MAX {
+    if !same || !is_canonical_time(time) || record.value.len() > UNMETERED_BYTES_MAX {
         return Ok(None);
     }
     // An update that changes nothing writes nothing, and owners are sorted by their times.
@@ -77,7 +79,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     if machinery.is_audited()
         && let Ok(object) = knarr_value::json::from_slice(&request.body)
     {
-        machinery.received_object(entry, &object);
+        machinery.audit_object(entry, &object);
     }
     let mut next = record.value.to_vec();
     next[renewed].copy_from_slice(time.as_bytes());
@@ -93,11 +95,12 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     compare.extend(request.options.term.map(|term| Compare::Term { term }));
     let then = vec![Op::Put { key, value: next.clone(), lease: 0 }];
     let txn = Txn { space: KeySpace::Cluster, compare, then, otherwise: Vec::new() };
-    match machinery.store.txn_unhurried(txn).await {
+    match machinery.store.txn_deferrable(txn).await {
         Ok(outcome) if outcome.succeeded => {
             known.revision.store(outcome.revision.0, Ordering::Relaxed);
             machinery.renewals.count.fetch_add(1, Ordering::Relaxed);
-            let written = Written { did: Did::Update, stored: next, value: None, revision: outcome.revision };
+            let written =
+                WriteResult { kind: WriteKind::Update, stored: next, value: None, revision: outcome.revision };
             answer::written(machinery, request, written, Vec::new()).await.map(Some)
         }
         // Somebody else was faster, or the store is full. The normal path reports it.
@@ -107,19 +110,21 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
 }
 
 /// Remembers an update from the normal path, if the next one may differ only in its time.
-pub(crate) fn remember(machinery: &Machinery, request: &Request, written: &Written, warnings: &[String]) {
-    if request.kind.compiled.renewed.is_empty() || !warnings.is_empty() {
+pub(crate) fn remember(machinery: &Machinery, request: &Request, written: &WriteResult, warnings: &[String]) {
+    if request.kind.compiled.heartbeat_path.is_empty() || !warnings.is_empty() {
         return;
     }
-    if let Some(known) = known(machinery, request, written) {
+    if let Some(known) = build_template(machinery, request, written) {
         let key = request.kind.key(&request.namespace, &request.name);
         machinery.renewals.keep(key, known);
     }
 }
 
-fn known(machinery: &Machinery, request: &Request, written: &Written) -> Option<Known> {
+fn build_template(machinery: &Machinery, request: &Request, written: &WriteResult) -> Option<RenewalTemplate> {
     let (entry, text) = (&request.kind, &request.body);
-    let (Did::Update, Some(value), Some(field)) = (written.did, &written.value, entry.compiled.renewed.last()) else {
+    let (WriteKind::Update, Some(value), Some(field)) =
+        (written.kind, &written.value, entry.compiled.heartbeat_path.last())
+    else {
         return None;
     };
     let simple = entry.compiled.storage.is_none()
@@ -127,7 +132,7 @@ fn known(machinery: &Machinery, request: &Request, written: &Written) -> Option<
         && request.subresource.is_empty()
         && request.options.dry_run.is_empty()
         && body::encoding(&request.content_type).is_ok_and(|encoding| encoding == Encoding::Json)
-        && !stored::decode(&written.stored).ok()?.deleting();
+        && !stored::decode(&written.stored).ok()?.is_deleting();
     if !simple || !is_last_owner(&entry.compiled, request, value) {
         return None;
     }
@@ -135,20 +140,20 @@ fn known(machinery: &Machinery, request: &Request, written: &Written) -> Option<
     if text.contains(&b'\\') {
         return None;
     }
-    let at = [only_place(text, "resourceVersion")?, only_place(text, field)?];
-    let time = value.str_at(&entry.compiled.renewed.iter().map(Str::as_str).collect::<Vec<_>>());
-    let [renewed_at] = places(&written.stored, field)[..] else { return None };
+    let at = [unique_field_offset(text, "resourceVersion")?, unique_field_offset(text, field)?];
+    let time = value.str_at(&entry.compiled.heartbeat_path.iter().map(Str::as_str).collect::<Vec<_>>());
+    let [renewed_at] = field_offsets(&written.stored, field)[..] else { return None };
     // The last "time" belongs to the last entry of managedFields.
-    let owned_at = places(&written.stored, "time").last().copied()?;
-    if !canonical(time) || !written.stored[renewed_at..].starts_with(time.as_bytes()) {
+    let owned_at = field_offsets(&written.stored, "time").last().copied()?;
+    if !is_canonical_time(time) || !written.stored[renewed_at..].starts_with(time.as_bytes()) {
         return None;
     }
     let (first, second) = (at[0].min(at[1]), at[0].max(at[1]));
-    let (_, between) = filled(&text[first..])?;
+    let (_, between) = split_at_quote(&text[first..])?;
     let between = &between[..between.len() - (text.len() - second)];
-    let (_, after) = filled(&text[second..])?;
-    Some(Known {
-        manner: machinery.renewals.manner(request),
+    let (_, after) = split_at_quote(&text[second..])?;
+    Some(RenewalTemplate {
+        manner: machinery.renewals.intern_options(request),
         user: Arc::clone(&request.user),
         text: [&text[..first], between, after].concat().into(),
         holes: [first, first + between.len()],
@@ -167,7 +172,9 @@ fn is_last_owner(compiled: &CompiledKind, request: &Request, value: &Value) -> b
     let Some((last, others)) = owners.split_last() else { return false };
     let owns = |owner: &Value| {
         let fields = owner.get("fieldsV1");
-        fields.and_then(|all| compiled.renewed.iter().try_fold(all, |at, name| at.get(&format!("f:{name}")))).is_some()
+        fields
+            .and_then(|all| compiled.heartbeat_path.iter().try_fold(all, |at, name| at.get(&format!("f:{name}"))))
+            .is_some()
     };
     let is = |name: &str, wanted: &str| last.str_at(&[name]) == wanted;
     is("manager", request.options.manager())

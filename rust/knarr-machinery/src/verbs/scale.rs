@@ -25,7 +25,7 @@ use crate::write::patch;
 const SCALE: &str = "io.k8s.api.autoscaling.v1.Scale";
 const SCALE_VERSION: &str = "autoscaling/v1";
 
-fn answer_scale(
+fn scale_response(
     machinery: &Machinery,
     request: &Request,
     code: u16,
@@ -36,10 +36,10 @@ fn answer_scale(
         let message =
             knarr_value::protobuf::encode(&machinery.types, type_id(machinery)?, scale).map_err(Status::internal)?;
         let body = knarr_value::protobuf::wrap(SCALE_VERSION, "Scale", &message);
-        return Ok(answer::whole(code, object::PROTOBUF, body, warnings));
+        return Ok(answer::complete_response(code, object::PROTOBUF, body, warnings));
     }
     let body = object::text(scale, request.accept.encoding, request.options.pretty);
-    Ok(answer::whole(code, object::content_type(request.accept.encoding), body, warnings))
+    Ok(answer::complete_response(code, object::content_type(request.accept.encoding), body, warnings))
 }
 
 pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
@@ -54,15 +54,15 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request, scale: &ScaleD
         let path = knarr_schema::error::quote(&format!(".{}", scale.spec_replicas));
         return Err(Status::internal(format_args!("the spec replicas field {path} does not exist")));
     }
-    answer_scale(machinery, request, 200, &scale_of(scale, &object), Vec::new())
+    scale_response(machinery, request, 200, &scale_of(scale, &object), Vec::new())
 }
 
 pub(crate) async fn update(machinery: &Machinery, request: &Request, scale: &ScaleDoc) -> Result<Response, Status> {
     let options = body::write_options(Verb::Update, &request.options, false)?;
     let body = body::decode_typed(machinery, SCALE, "Scale", &request.body, &request.content_type)?;
-    machinery.received(crate::Received::Object { api_version: "autoscaling/v1", kind: "Scale", object: &body });
+    machinery.audit_body(crate::RequestBody::Object { api_version: "autoscaling/v1", kind: "Scale", object: &body });
     meta::check_name(&body, &request.name)?;
-    let tracked = Tracked::new(machinery, request, scale)?;
+    let tracked = ScaleUpdate::new(machinery, request, scale)?;
     let change = move |old: &Value| tracked.scaled(old, |_| Ok(body.clone()));
     write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
 }
@@ -78,19 +78,19 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
         let clock = Arc::clone(&machinery.clock);
         let change = move |old: &Value| {
             let mut live = scale_of(&paths, old);
-            owned_by_scale(&paths, old, &mut live);
+            copy_owners_to_scale(&paths, old, &mut live);
             let applied = patch.apply(Schema::new(&types, id), &live, &manager, force, clock.wall())?;
             let mut new = scaled(&paths, old, &applied)?;
-            owned_by_parent(&paths, &api_version, &applied, &mut new);
+            copy_owners_to_parent(&paths, &api_version, &applied, &mut new);
             Ok(new)
         };
         return write(machinery, request, scale, Source::Applied(Box::new(change)), options).await;
     }
-    let tracked = Tracked::new(machinery, request, scale)?;
+    let tracked = ScaleUpdate::new(machinery, request, scale)?;
     let change = move |old: &Value| {
         tracked.scaled(old, |live| {
             let strategic = |doc, patch| knarr_schema::patch::strategic(&types, id, doc, patch);
-            Ok(patch.difference(live, strategic)?.0)
+            Ok(patch.patch_document(live, strategic)?.0)
         })
     };
     write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
@@ -99,7 +99,7 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
 /// A write of the Scale other than apply, and the resulting owners. If nobody owned the replicas, nobody does
 /// afterwards: like for any object that was created without managedFields, the first owner is one that applies
 /// (SkipNonAppliedManager).
-struct Tracked {
+struct ScaleUpdate {
     types: Arc<TypeTable>,
     id: TypeId,
     paths: ScaleDoc,
@@ -108,7 +108,7 @@ struct Tracked {
     clock: Arc<dyn Clock>,
 }
 
-impl Tracked {
+impl ScaleUpdate {
     fn new(machinery: &Machinery, request: &Request, paths: &ScaleDoc) -> Result<Self, Status> {
         Ok(Self {
             types: Arc::clone(&machinery.types),
@@ -123,7 +123,7 @@ impl Tracked {
     /// The object, with the replicas of the Scale that `change` makes of its current one.
     fn scaled(&self, old: &Value, change: impl Fn(&Value) -> Result<Value, Status>) -> Result<Value, Status> {
         let mut live = scale_of(&self.paths, old);
-        owned_by_scale(&self.paths, old, &mut live);
+        copy_owners_to_scale(&self.paths, old, &mut live);
         let wanted = change(&live)?;
         let mut new = scaled(&self.paths, old, &wanted)?;
         if live.path(&["metadata", "managedFields"]).is_some() {
@@ -131,7 +131,7 @@ impl Tracked {
             after.set_path(&["spec"], wanted.get("spec").cloned().unwrap_or_default());
             let now = self.clock.wall();
             let after = ownership::update(Schema::new(&self.types, self.id), Some(&live), after, &self.manager, now);
-            owned_by_parent(&self.paths, &self.api_version, &after, &mut new);
+            copy_owners_to_parent(&self.paths, &self.api_version, &after, &mut new);
         }
         Ok(new)
     }
@@ -171,7 +171,7 @@ fn scaled(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status>
 }
 
 /// Entries of managedFields that own the replicas, in the form of the Scale (ScaleHandler.ToSubresource).
-fn owned_by_scale(paths: &ScaleDoc, object: &Value, scale: &mut Value) {
+fn copy_owners_to_scale(paths: &ScaleDoc, object: &Value, scale: &mut Value) {
     let at = fields_path(paths);
     let at: Vec<&str> = at.iter().map(String::as_str).collect();
     let entries = object.path(&["metadata", "managedFields"]).and_then(Value::as_list).unwrap_or_default();
@@ -188,7 +188,7 @@ fn owned_by_scale(paths: &ScaleDoc, object: &Value, scale: &mut Value) {
 }
 
 /// The reverse (ScaleHandler.ToParent): the owners of the Scale's replicas own the object's, and nobody else does.
-fn owned_by_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, object: &mut Value) {
+fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, object: &mut Value) {
     let at = fields_path(paths);
     let at: Vec<&str> = at.iter().map(String::as_str).collect();
     let owner = |entry: &Value| -> [Str; 3] {
@@ -257,7 +257,7 @@ async fn write(
 ) -> Result<Response, Status> {
     let mut warnings = Vec::new();
     let written = update::write(machinery, request, &source, options, &mut warnings).await?;
-    let stored = machinery.shown(request, written.stored).await?;
+    let stored = machinery.to_request_version(request, written.stored).await?;
     let object = object::value_of(&request.kind, &stored, written.revision)?;
-    answer_scale(machinery, request, 200, &scale_of(scale, &object), warnings)
+    scale_response(machinery, request, 200, &scale_of(scale, &object), warnings)
 }

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use knarr_admission::{Kind, Operation, names};
+use knarr_admission::{Kind, Operation, resource_and_kind};
 use knarr_base::{BoxFuture, Term, User};
 use knarr_value::Value;
 
 use crate::encode::answer;
-use crate::encode::object::{self, typed};
+use crate::encode::object::{self, with_type_meta};
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::request::{Options, Request, Response, Verb};
@@ -18,7 +18,7 @@ use crate::verbs::patch;
 use crate::verbs::scale;
 use crate::verbs::update;
 use crate::write::body;
-use crate::write::commit::{self, Committed, Extra, Reads, TRIES, refused};
+use crate::write::commit::{self, CommitOutcome, ExtraOps, Reads, TRIES, refusal_status};
 use crate::write::meta;
 use crate::write::webhooks::Subject;
 
@@ -63,7 +63,7 @@ pub(crate) async fn create(
     let mut body = body::decode_typed(machinery, type_name, &info.kind, &request.body, &request.content_type)?;
     let api_version =
         if info.group.is_empty() { info.version.to_string() } else { format!("{}/{}", info.group, info.version) };
-    machinery.received(crate::Received::Object { api_version: &api_version, kind: &info.kind, object: &body });
+    machinery.audit_body(crate::RequestBody::Object { api_version: &api_version, kind: &info.kind, object: &body });
     if request.name.is_empty() && meta::name(&body).is_empty() {
         return Err(Status::bad_request("Name parameter required."));
     }
@@ -132,10 +132,10 @@ impl Machinery {
         }
         let info = compiled.subresource(subresource).ok_or_else(Status::no_such_path)?;
         let kind = Kind { group: info.group.clone(), version: info.version.clone(), kind: info.kind.clone() };
-        let mut object = Some(typed(&kind, body));
+        let mut object = Some(with_type_meta(&kind, body));
         let subject = Subject {
             operation: Operation::Create,
-            resource: names(compiled).0,
+            resource: resource_and_kind(compiled).0,
             subresource,
             kind,
             namespace: meta::text(body, "namespace"),
@@ -159,7 +159,7 @@ impl Machinery {
         dry_run: bool,
     ) -> Result<(), Status> {
         let name = meta::name(body);
-        let refuse = |refusal| refused(entry, subresource, name, refusal);
+        let refuse = |refusal| refusal_status(entry, subresource, name, refusal);
         let behavior = entry.compiled.behavior().ok_or_else(Status::no_such_path)?;
         let reads = Reads { term, ..Reads::default() };
         let key = entry.key(meta::text(body, "namespace"), name);
@@ -172,10 +172,10 @@ impl Machinery {
             if dry_run {
                 return Ok(());
             }
-            meta::canonical(&mut object);
+            meta::canonicalize(&mut object);
             let stored = self.to_stored(entry, &object).await?;
-            let done = self.commit(&key, record.mod_revision, Some(stored), &reads, Extra::default()).await?;
-            if let Committed::Done(_) = done {
+            let done = self.commit(&key, record.mod_revision, Some(stored), &reads, ExtraOps::default()).await?;
+            if let CommitOutcome::Done(_) = done {
                 return Ok(());
             }
         }

@@ -16,13 +16,13 @@ use crate::machinery::Machinery;
 use crate::request::{Request, Response, Verb};
 use crate::status::{Cause, Status};
 use crate::verbs::{create, renew};
-use crate::write::admit::Asked;
+use crate::write::admit::HookCache;
 use crate::write::allocate;
 use crate::write::body::{self, WriteOptions};
-use crate::write::commit::{self, Committed, Reads, TRIES, invalid};
+use crate::write::commit::{self, CommitOutcome, Reads, TRIES, invalid};
 use crate::write::meta;
 use crate::write::patch::Patch;
-use crate::write::result::{Did, Written};
+use crate::write::result::{WriteKind, WriteResult};
 
 /// The new state of an object, as a function of the stored one.
 pub(crate) type Change = Box<dyn Fn(&Value) -> Result<Value, Status> + Send + Sync>;
@@ -45,7 +45,7 @@ pub(crate) async fn update(machinery: &Machinery, request: &Request) -> Result<R
     let object = body::decode(machinery, entry, &request.body, &request.content_type, options.validation)?;
     let mut value = object.value;
     entry.compiled.default(&mut value);
-    machinery.received_object(entry, &value);
+    machinery.audit_object(entry, &value);
     meta::ensure_namespace(entry, &request.namespace, &mut value)?;
     meta::check_name(&value, &request.name)?;
     let mut warnings = object.warnings;
@@ -63,7 +63,7 @@ pub(crate) async fn write(
     source: &Source,
     options: WriteOptions,
     warnings: &mut Vec<String>,
-) -> Result<Written, Status> {
+) -> Result<WriteResult, Status> {
     let written = retry(machinery, request, source, options, warnings).await;
     written.map_err(|status| status.with_warnings(warnings))
 }
@@ -74,11 +74,11 @@ async fn retry(
     source: &Source,
     options: WriteOptions,
     warnings: &mut Vec<String>,
-) -> Result<Written, Status> {
+) -> Result<WriteResult, Status> {
     let entry = &request.kind;
     let key = entry.key(&request.namespace, &request.name);
     let said = warnings.len();
-    let mut asked = Asked::default();
+    let mut asked = HookCache::default();
     let mut current = machinery.get_record(&key)?;
     for _ in 0..TRIES {
         warnings.truncate(said);
@@ -94,7 +94,7 @@ async fn retry(
         };
         match attempt(machinery, request, source, options, &record, (&mut asked, warnings)).await? {
             Attempt::Written(written) => return Ok(written),
-            Attempt::Unwritten(written) => match machinery.replaced(&key, &record).await? {
+            Attempt::Unwritten(written) => match machinery.newer_record(&key, &record).await? {
                 None => return Ok(written),
                 Some(now) => current = now,
             },
@@ -111,7 +111,7 @@ async fn create_instead(
     source: &Source,
     options: WriteOptions,
     warnings: &mut Vec<String>,
-) -> Result<Written, Status> {
+) -> Result<WriteResult, Status> {
     let entry = &request.kind;
     let missing = || Status::not_found(entry.name(), &request.name);
     if !request.subresource.is_empty() {
@@ -126,7 +126,7 @@ async fn create_instead(
             let mut value = value.clone();
             meta::wipe_system_fields(&mut value);
             let manager = Manager::new(request.options.manager(), "", entry.api_version.clone());
-            machinery.owned(entry, None, value, &manager).await
+            machinery.update_managed_fields(entry, None, value, &manager).await
         }
         Source::Patch(patch) if patch.is_apply() => {
             let mut value = patch.applied(machinery, request, &Value::default(), options, warnings).await?;
@@ -152,9 +152,9 @@ async fn create_instead(
 }
 
 enum Attempt {
-    Written(Written),
+    Written(WriteResult),
     /// Nothing had to be written, or it was a dry run.
-    Unwritten(Written),
+    Unwritten(WriteResult),
     Changed(Option<Arc<Record>>),
     Stale,
 }
@@ -165,7 +165,7 @@ async fn attempt(
     source: &Source,
     options: WriteOptions,
     record: &Record,
-    (asked, warnings): (&mut Asked, &mut Vec<String>),
+    (asked, warnings): (&mut HookCache, &mut Vec<String>),
 ) -> Result<Attempt, Status> {
     let entry = &request.kind;
     let compiled = &entry.compiled;
@@ -187,28 +187,28 @@ async fn attempt(
     keep_system_fields(request, &mut new, &old)?;
     if !owned {
         let manager = Manager::new(request.options.manager(), request.subresource.clone(), entry.api_version.clone());
-        new = machinery.owned(entry, Some(&old), new, &manager).await;
+        new = machinery.update_managed_fields(entry, Some(&old), new, &manager).await;
     }
     let mut reads = Reads::of(request);
     let suffix = meta::generated_name(machinery, "");
     machinery.admit(request, Operation::Update, &mut new, Some(&old), &suffix, &mut reads)?;
     let (step, verb) = (HookSteps::MUTATE, Verb::Update);
-    let mut errors = machinery.hook(request, step, verb, &mut new, Some(&old), (asked, warnings)).await?;
-    machinery.change_by_webhooks(request, &mut new, Some(&old), &suffix, &mut reads, warnings).await?;
+    let mut errors = machinery.call_hook(request, step, verb, &mut new, Some(&old), (asked, warnings)).await?;
+    machinery.run_mutating_webhooks(request, &mut new, Some(&old), &suffix, &mut reads, warnings).await?;
     warnings.extend(meta::dedup_owners(&mut new));
     let subresource = Subresource::from_name(&request.subresource);
     compiled.prepare_update(&mut new, &old, subresource.clone());
     let step = HookSteps::PREPARE_UPDATE;
-    errors.extend(machinery.hook(request, step, verb, &mut new, Some(&old), (asked, warnings)).await?);
+    errors.extend(machinery.call_hook(request, step, verb, &mut new, Some(&old), (asked, warnings)).await?);
     let claims = allocate::allocate(machinery, request, &mut new, Some(&old))?;
     ownership::keep_times_if_same(&old, &mut new);
     validate(machinery, request, &mut new, &old, subresource, errors, (asked, warnings)).await?;
-    machinery.admit_valid(request, Operation::Update, &new, Some(&old), &mut reads)?;
-    machinery.check_by_webhooks(request, Some(&new), Some(&old), warnings).await?;
+    machinery.validate_admission(request, Operation::Update, &new, Some(&old), &mut reads)?;
+    machinery.run_validating_webhooks(request, Some(&new), Some(&old), warnings).await?;
     warnings.extend(machinery.admission_warnings(request, Operation::Update, &new, Some(&old), &reads)?);
-    meta::canonical(&mut new);
+    meta::canonicalize(&mut new);
     let key = entry.key(&request.namespace, &request.name);
-    if commit::goes_with_update(entry, &new, &old) {
+    if commit::completes_deletion(entry, &new, &old) {
         // The client gets the state that it wrote, with the revision that it was based on. In the store, it is a
         // deletion.
         let stored = machinery.to_stored(entry, &new).await?;
@@ -220,15 +220,15 @@ async fn attempt(
         }
         let done = machinery.commit(&key, record.mod_revision, None, &reads, released.and(counted)).await?;
         return Ok(match done {
-            Committed::Done(_) => Attempt::Written(written),
-            Committed::Changed(now) => Attempt::Changed(now),
-            Committed::Stale => Attempt::Stale,
-            Committed::TooLarge => return Err(Status::too_large_for_store()),
+            CommitOutcome::Done(_) => Attempt::Written(written),
+            CommitOutcome::Changed(now) => Attempt::Changed(now),
+            CommitOutcome::Stale => Attempt::Stale,
+            CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
         });
     }
     let stored = machinery.to_stored(entry, &new).await?;
-    if stored::same(&record.value, &stored) {
-        return Ok(Attempt::Unwritten(Written::unchanged(record)));
+    if stored::has_same_content(&record.value, &stored) {
+        return Ok(Attempt::Unwritten(WriteResult::unchanged(record)));
     }
     let counted = machinery.count(request, Operation::Update, (Some(&new), Some(&old)), &mut reads)?;
     if options.dry_run {
@@ -238,15 +238,15 @@ async fn attempt(
         .put(entry, &key, record.mod_revision, (&mut new, stored), &reads, allocate::extra(claims).and(counted))
         .await?;
     Ok(match committed {
-        Committed::Done(revision) => Attempt::Written(updated(stored, new, revision)),
-        Committed::Changed(now) => Attempt::Changed(now),
-        Committed::Stale => Attempt::Stale,
-        Committed::TooLarge => return Err(Status::too_large_for_store()),
+        CommitOutcome::Done(revision) => Attempt::Written(updated(stored, new, revision)),
+        CommitOutcome::Changed(now) => Attempt::Changed(now),
+        CommitOutcome::Stale => Attempt::Stale,
+        CommitOutcome::TooLarge => return Err(Status::too_large_for_store()),
     })
 }
 
-fn updated(stored: Bytes, value: Value, revision: Revision) -> Written {
-    Written { did: Did::Update, stored, value: Some(value), revision }
+fn updated(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
+    WriteResult { kind: WriteKind::Update, stored, value: Some(value), revision }
 }
 
 /// The new state must refer to the stored object, by its uid and revision if it names them.
@@ -342,14 +342,14 @@ async fn validate(
     old: &Value,
     subresource: Subresource,
     mut errors: Vec<FieldError>,
-    (asked, warnings): (&mut Asked, &mut Vec<String>),
+    (asked, warnings): (&mut HookCache, &mut Vec<String>),
 ) -> Result<(), Status> {
     let compiled = &request.kind.compiled;
     let main = subresource == Subresource::None;
     errors.extend(compiled.validate_update(new, old, subresource));
     if errors.is_empty() {
         let step = HookSteps::VALIDATE_UPDATE;
-        errors.extend(machinery.hook(request, step, Verb::Update, new, Some(old), (asked, warnings)).await?);
+        errors.extend(machinery.call_hook(request, step, Verb::Update, new, Some(old), (asked, warnings)).await?);
     }
     if !errors.is_empty() {
         return Err(invalid(&request.kind, &request.name, &errors));

@@ -8,7 +8,7 @@ use knarr_store::StoreError;
 use knarr_value::Str;
 use knarr_watch::{ChangedFields, Initial, WatchSpec, owner};
 
-use crate::conversion::Changes;
+use crate::conversion::WatchConverter;
 use crate::encode::frames;
 use crate::encode::object;
 use crate::encode::table::Include;
@@ -51,7 +51,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
         // after it.
         if Revision(from) > machinery.revision() && machinery.barrier().await? < Revision(from) {
             // It may also come from before the store was restored from a backup. The client cannot know what it missed.
-            if machinery.store.can_go_back() {
+            if machinery.store.can_roll_back() {
                 return Err(Status::expired(format!("resourceVersion {from} does not exist in the store")));
             }
         }
@@ -59,7 +59,8 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     };
     let namespace =
         (request.kind.compiled.namespaced && !selection.namespace.is_empty()).then(|| Str::from(&selection.namespace));
-    let changes = request.kind.converted().map(|_| Changes::new(machinery, request, selection.take_content()));
+    let changes =
+        request.kind.webhook_converted().map(|_| WatchConverter::new(machinery, request, selection.take_content()));
     let mut watcher = machinery.hub.watch(WatchSpec {
         resource: request.kind.resource,
         namespace,
@@ -77,7 +78,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
         timeout_seconds: u32::try_from(timeout).unwrap_or(u32::MAX),
     });
     if let Some(changes) = changes {
-        watcher.convert_by(Arc::new(changes));
+        watcher.set_converter(Arc::new(changes));
     }
     let protobuf = request.accept.encoding == Encoding::Protobuf && !matches!(request.accept.form, Form::Table { .. });
     let content_type = if protobuf { "application/vnd.kubernetes.protobuf;stream=watch" } else { object::JSON };
@@ -97,7 +98,7 @@ fn changed_fields(request: &Request) -> Result<Option<ChangedFields>, Status> {
 }
 
 /// The objects that a watch starts with, at least as new as its `resourceVersion` requires.
-async fn initial(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<list::Listed, Status> {
+async fn initial(machinery: &Machinery, request: &Request, selection: &Selection) -> Result<list::ListPage, Status> {
     let mut reading = request.clone();
     reading.options = Options { resource_version: request.options.resource_version.clone(), ..Options::default() };
     list::find(machinery, &reading, selection).await

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use knarr_admission::references;
+use knarr_admission::param_access;
 use knarr_base::{Revision, User};
 use knarr_schema::admission::Operation;
-use knarr_schema::{AdmissionRequest, CompiledKind, Denied, FieldError, HookSteps, Pass, Read};
+use knarr_schema::{AdmissionRequest, CompiledKind, Denial, FieldError, HookSteps, Pass, Read};
 use knarr_store::{KeySpace, LEVEL_UNCHANGED};
 use knarr_value::{Str, Value};
 
-use crate::admission_context::Surroundings;
-use crate::hooks::{HookAnswer, HookCall};
+use crate::admission_context::AdmissionContext;
+use crate::hooks::{HookCall, HookResult};
 use crate::machinery::Machinery;
 use crate::registry::{KindEntry, Registry};
 use crate::request::{Request, Verb};
@@ -20,7 +20,7 @@ use crate::write::meta;
 
 /// The responses of hooks for a request. If a write is retried, hooks are called only for what has changed.
 #[derive(Default)]
-pub(crate) struct Asked(Vec<(HookCall, HookAnswer)>);
+pub(crate) struct HookCache(Vec<(HookCall, HookResult)>);
 
 impl Machinery {
     /// Lets the declared admission plugins change or refuse `value`, and adds what they read to `reads`. suffix: five
@@ -41,7 +41,7 @@ impl Machinery {
 
     /// Asks the admission plugins about a request for an object that is not stored, such as a token of a
     /// ServiceAccount. (group, plural), subresource, namespace and name identify that object.
-    pub fn admit_asked(
+    pub fn admit_unstored(
         &self,
         user: &User,
         ((group, plural), subresource, namespace, name): ((&str, &str), &str, &str, &str),
@@ -65,7 +65,7 @@ impl Machinery {
             let found = self.find(kind, pass, &admission, value, &mut reads)?;
             match pass {
                 Pass::Mutate => kind.admit(&admission, value, &found),
-                _ => kind.admit_valid(&admission, value, &found),
+                _ => kind.admit_validating(&admission, value, &found),
             }
             .map_err(denied)?;
         }
@@ -73,7 +73,7 @@ impl Machinery {
     }
 
     /// Asks the plugins about an object that has passed the rules, or that will be deleted.
-    pub(crate) fn admit_valid(
+    pub(crate) fn validate_admission(
         &self,
         request: &Request,
         operation: Operation,
@@ -89,7 +89,7 @@ impl Machinery {
             let plugins = request.kind.compiled.plugins();
             self.annotate(plugins.flat_map(|plugin| plugin.annotations(&admission, value, &found)).collect());
         }
-        request.kind.compiled.admit_valid(&admission, value, &found).map_err(denied)
+        request.kind.compiled.admit_validating(&admission, value, &found).map_err(denied)
     }
 
     /// The plugins' warnings for the client about an object that would be stored.
@@ -201,20 +201,20 @@ impl Machinery {
         if kind.group != "admissionregistration.k8s.io" {
             return Ok(());
         }
-        let refused = references::refused(&kind.kind, new, old, user, &Surroundings(self));
+        let refused = param_access::check_param_access(&kind.kind, new, old, user, &AdmissionContext(self));
         refused.map_or(Ok(()), |error| Err(invalid(&request.kind, meta::name(new), &[error])))
     }
 
     /// Calls the hook of a step, if the kind has one and has not been called with the same input. Applies its warnings
     /// and its changes to the object, and returns its errors.
-    pub(crate) async fn hook(
+    pub(crate) async fn call_hook(
         &self,
         request: &Request,
         step: HookSteps,
         operation: Verb,
         value: &mut Value,
         old: Option<&Value>,
-        (asked, warnings): (&mut Asked, &mut Vec<String>),
+        (asked, warnings): (&mut HookCache, &mut Vec<String>),
     ) -> Result<Vec<FieldError>, Status> {
         if !request.kind.compiled.hooks.contains(step) {
             return Ok(Vec::new());
@@ -280,7 +280,7 @@ pub(crate) fn admission<'a>(
     }
 }
 
-pub(crate) fn denied(denied: Denied) -> Status {
+pub(crate) fn denied(denied: Denial) -> Status {
     let mut status = Status::other(denied.code, denied.reason, denied.message);
     let details = status.details.get_or_insert_default();
     details.name = denied.name.to_string();

@@ -16,7 +16,7 @@ use knarr_value::Value;
 use crate::machinery::Machinery;
 use crate::request::Request;
 use crate::status::Status;
-use crate::write::commit::{Extra, refused};
+use crate::write::commit::{ExtraOps, refusal_status};
 use crate::write::meta;
 
 const PREFIX: &str = "alloc/";
@@ -32,7 +32,7 @@ impl Cluster for Machinery {
         record.map(|record| String::from_utf8_lossy(&record.value).into_owned())
     }
 
-    fn held(&self, prefix: &str) -> Vec<String> {
+    fn reserved_keys(&self, prefix: &str) -> Vec<String> {
         let from = key_of(prefix);
         let mut to = from.to_vec();
         // A prefix is ASCII, so its last character has a successor.
@@ -70,7 +70,7 @@ pub(crate) fn allocate(
     match request.kind.compiled.behavior() {
         Some(behavior) => behavior
             .allocate(machinery, new, old, &request.subresource)
-            .map_err(|refusal| refused(&request.kind, &request.subresource, meta::name(new), refusal)),
+            .map_err(|refusal| refusal_status(&request.kind, &request.subresource, meta::name(new), refusal)),
         None => Ok(Claims::default()),
     }
 }
@@ -81,9 +81,9 @@ pub(crate) fn release(machinery: &Machinery, request: &Request, object: &Value) 
 }
 
 /// Converts claims to parts of a transaction.
-pub(crate) fn extra(claims: Claims) -> Extra {
+pub(crate) fn extra(claims: Claims) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
-    let mut extra = Extra::default();
+    let mut extra = ExtraOps::default();
     for key in claims.take.iter().map(|claim| key_of(claim)) {
         extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision: Revision(0) });
         extra.ops.push(Op::Put { key, value: holder.clone(), lease: 0 });

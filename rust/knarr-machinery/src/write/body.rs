@@ -3,7 +3,7 @@
 use knarr_schema::error::quote;
 use knarr_schema::{CompiledKind, FieldError};
 use knarr_value::types::TypeId;
-use knarr_value::{Parsed, Str, Value};
+use knarr_value::{Document, Str, Value};
 
 use crate::machinery::Machinery;
 use crate::registry::{KindEntry, Registry};
@@ -150,12 +150,12 @@ pub(crate) fn decode(
     if mixed && encoding == Encoding::Json && compiled.custom.is_none() && validation != FieldValidation::Ignore {
         super::strict_order::sort(body, &mut strict);
     }
-    let warnings = strictness(compiled, strict, validation)?;
+    let warnings = apply_field_validation(compiled, strict, validation)?;
     Ok(Object { value: decoded.value, warnings })
 }
 
 /// How to handle unknown and duplicate fields: ignore them, return a warning for each, or refuse the request.
-pub(crate) fn strictness(
+pub(crate) fn apply_field_validation(
     compiled: &CompiledKind,
     errors: Vec<String>,
     validation: FieldValidation,
@@ -179,7 +179,7 @@ pub(crate) fn strictness(
 const NO_KIND: &str = "couldn't get version/kind; json parse error: ";
 
 /// Parses JSON or YAML. Errors: 400 with the handlers' text for data without apiVersion and kind.
-pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<Parsed, Status> {
+pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<Document, Status> {
     let unrecognized = |why: String| {
         Status::bad_request(format!(
             "the object provided is unrecognized (must be of type {kind}): {why} ({})",
@@ -189,7 +189,7 @@ pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<
     let parsed = match encoding {
         Encoding::Yaml => {
             let mut documents = knarr_value::yaml::parse_all(body).map_err(|error| unrecognized(error.to_string()))?;
-            if documents.is_empty() { Parsed::default() } else { documents.swap_remove(0) }
+            if documents.is_empty() { Document::default() } else { documents.swap_remove(0) }
         }
         _ => knarr_value::json::parse(body).map_err(|error| unrecognized(format!("{NO_KIND}{error}")))?,
     };
@@ -251,7 +251,7 @@ fn check_custom_kind(expected: &KindEntry, value: &Value, body: &[u8]) -> Result
 
 /// The body's apiVersion and kind, if set, must match the path.
 fn check_kind(registry: &Registry, expected: &KindEntry, value: &Value) -> Result<(), Status> {
-    let Some(why) = foreign_kind(registry, expected, value) else { return Ok(()) };
+    let Some(why) = kind_mismatch(registry, expected, value) else { return Ok(()) };
     let (kind, api_version) = named_kind(expected, value);
     let (group, version) = split_api_version(api_version);
     let wanted = &expected.compiled;
@@ -271,7 +271,7 @@ fn named_kind<'v>(expected: &'v KindEntry, value: &'v Value) -> (&'v str, &'v st
 }
 
 /// Why an object with this kind and apiVersion cannot be converted to the `expected` kind; None: it can.
-pub(crate) fn foreign_kind(registry: &Registry, expected: &KindEntry, value: &Value) -> Option<String> {
+pub(crate) fn kind_mismatch(registry: &Registry, expected: &KindEntry, value: &Value) -> Option<String> {
     let (kind, api_version) = named_kind(expected, value);
     let wanted = &expected.compiled;
     if kind == wanted.kind && api_version == expected.api_version {

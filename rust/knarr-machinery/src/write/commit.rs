@@ -52,12 +52,12 @@ impl Reads {
 
 /// Additional keys that a write allocates or releases.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Extra {
+pub(crate) struct ExtraOps {
     pub compare: Vec<Compare>,
     pub ops: Vec<Op>,
 }
 
-impl Extra {
+impl ExtraOps {
     pub fn and(mut self, other: Self) -> Self {
         self.compare.extend(other.compare);
         self.ops.extend(other.ops);
@@ -66,7 +66,7 @@ impl Extra {
 }
 
 /// The outcome of a transaction.
-pub(crate) enum Committed {
+pub(crate) enum CommitOutcome {
     Done(Revision),
     /// The object has changed; this is its current state.
     Changed(Option<Arc<Record>>),
@@ -84,14 +84,14 @@ impl Machinery {
         expected: Revision,
         value: Option<Bytes>,
         reads: &Reads,
-        extra: Extra,
-    ) -> Result<Committed, Status> {
+        extra: ExtraOps,
+    ) -> Result<CommitOutcome, Status> {
         let _pending = match &value {
             Some(value) => {
                 let old = self.get_record(key)?;
                 // A conflict is reported as such, also by a full store.
                 if old.as_ref().is_some_and(|old| old.mod_revision > expected) && self.quota_usage().is_full() {
-                    return Ok(Committed::Changed(old));
+                    return Ok(CommitOutcome::Changed(old));
                 }
                 let put = Put { key, value, old: old.as_deref(), others: &extra.ops, writer: reads.writer };
                 Some(self.reserve(&put).await?)
@@ -118,24 +118,28 @@ impl Machinery {
         then.extend(extra.ops);
         let otherwise = vec![Op::Range { from: key.clone(), to: None, limit: 1 }];
         let outcome = match self.store.txn(Txn { space: KeySpace::Cluster, compare, then, otherwise }).await {
-            Err(StoreError::TooLarge { .. }) => return Ok(Committed::TooLarge),
+            Err(StoreError::TooLarge { .. }) => return Ok(CommitOutcome::TooLarge),
             outcome => outcome.map_err(|error| self.store_status(&error))?,
         };
         if outcome.succeeded {
-            return Ok(Committed::Done(outcome.revision));
+            return Ok(CommitOutcome::Done(outcome.revision));
         }
         let current = match outcome.results.into_iter().next() {
             Some(OpResult::Range(page)) => page.records.into_iter().next().map(|(_, record)| record),
             _ => None,
         };
         let revision = current.as_ref().map_or(Revision(0), |record| record.mod_revision);
-        Ok(if revision == expected { Committed::Stale } else { Committed::Changed(current) })
+        Ok(if revision == expected { CommitOutcome::Stale } else { CommitOutcome::Changed(current) })
     }
 
     /// For a write that ends without a transaction, because nothing changes or it is a dry run. None: `record` is still
     /// the stored state; otherwise returns the current one.
-    pub(crate) async fn replaced(&self, key: &Bytes, record: &Record) -> Result<Option<Option<Arc<Record>>>, Status> {
-        if !self.moved_since(record.mod_revision).await? {
+    pub(crate) async fn newer_record(
+        &self,
+        key: &Bytes,
+        record: &Record,
+    ) -> Result<Option<Option<Arc<Record>>>, Status> {
+        if !self.is_stale_since(record.mod_revision).await? {
             return Ok(None);
         }
         let now = self.get_record(key)?;
@@ -153,10 +157,11 @@ impl Machinery {
         expected: Revision,
         (object, stored): (&mut Value, Bytes),
         reads: &Reads,
-        extra: Extra,
-    ) -> Result<(Bytes, Committed), Status> {
+        extra: ExtraOps,
+    ) -> Result<(Bytes, CommitOutcome), Status> {
         let committed = self.commit(key, expected, Some(stored.clone()), reads, extra.clone()).await?;
-        if !matches!(committed, Committed::TooLarge) || object.remove_path(&["metadata", "managedFields"]).is_none() {
+        if !matches!(committed, CommitOutcome::TooLarge) || object.remove_path(&["metadata", "managedFields"]).is_none()
+        {
             return Ok((stored, committed));
         }
         let stored = self.to_stored(entry, object).await?;
@@ -167,23 +172,23 @@ impl Machinery {
     /// The stored form of an object. `entry` names the form of the value. Errors: a webhook does not convert it.
     pub(crate) async fn to_stored(&self, entry: &KindEntry, value: &Value) -> Result<Bytes, Status> {
         let written = self.store.standing().level >= LEVEL_VERSIONS;
-        let version = |kind: &KindEntry| if written { kind.compiled.form().clone() } else { Str::default() };
+        let version = |kind: &KindEntry| if written { kind.compiled.schema_tag().clone() } else { Str::default() };
         if let Some(custom) = &entry.compiled.custom {
-            let value = match entry.converted() {
+            let value = match entry.webhook_converted() {
                 Some(custom) if !custom.is_stored() => Cow::Owned(self.converted_to_stored(entry, value).await?),
                 _ => custom.to_stored(value),
             };
-            return Ok(Bytes::from(stored::of_value(&version(entry), &value, &entry.selectable(&value))));
+            return Ok(Bytes::from(stored::from_value(&version(entry), &value, &entry.selectable(&value))));
         }
         Ok(Bytes::from(match &entry.compiled.storage {
-            None => stored::of_value(&version(entry), value, &entry.selectable(value)),
+            None => stored::from_value(&version(entry), value, &entry.selectable(value)),
             Some(storage) => match self.registry().stored(&storage.group, &storage.plural) {
                 Some(stored) => {
                     let value = versions::to_stored(&entry.compiled, value, &stored.compiled);
-                    stored::of_value(&version(stored), &value, &stored.selectable(&value))
+                    stored::from_value(&version(stored), &value, &stored.selectable(&value))
                 }
                 // This kind is another form of a kind that is not served, so its objects are stored unchanged.
-                None => stored::of_value(&version(entry), value, &[]),
+                None => stored::from_value(&version(entry), value, &[]),
             },
         }))
     }
@@ -195,7 +200,7 @@ pub(crate) fn invalid(entry: &KindEntry, name: &str, errors: &[FieldError]) -> S
 }
 
 /// Converts a refusal by an object's kind to a response for clients.
-pub(crate) fn refused(entry: &KindEntry, subresource: &str, name: &str, refusal: Refusal) -> Status {
+pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, refusal: Refusal) -> Status {
     match refusal {
         Refusal::Invalid(errors) => invalid(entry, name, &errors),
         Refusal::BadRequest(why) => Status::bad_request(why),
@@ -210,8 +215,8 @@ pub(crate) fn refused(entry: &KindEntry, subresource: &str, name: &str, refusal:
 }
 
 /// Whether this update completes a deletion: the object is marked as deleted, and nothing keeps it any more.
-pub(crate) fn goes_with_update(entry: &KindEntry, new: &Value, old: &Value) -> bool {
-    let free = !meta::has_finalizers(new) && meta::deleting(old) && meta::grace_period(old).unwrap_or(0) == 0;
+pub(crate) fn completes_deletion(entry: &KindEntry, new: &Value, old: &Value) -> bool {
+    let free = !meta::has_finalizers(new) && meta::is_deleting(old) && meta::grace_period(old).unwrap_or(0) == 0;
     free && !entry.compiled.behavior().is_some_and(|behavior| behavior.is_held(new))
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use knarr_base::Revision;
 use knarr_base::limits::TXN_OPS_MAX;
-use knarr_schema::admission::{Exceeded, Operation, Plugin, Reads as Found};
+use knarr_schema::admission::{ExceededLimit, Operation, Plugin, Reads as Found};
 use knarr_schema::{AdmissionRequest, Pass};
 use knarr_store::{Cmp, Compare, KeySpace, LEVEL_COUNTERS, Op, Record};
 use knarr_value::Value;
@@ -14,17 +14,17 @@ use knarr_value::Value;
 use crate::encode::object;
 use crate::machinery::Machinery;
 use crate::registry::KindEntry;
-use crate::released_usage::Lapsed;
+use crate::released_usage::ReleasedUsage;
 use crate::request::Request;
 use crate::status::Status;
 use crate::write::admit::{admission, denied};
 use crate::write::allocate::key_of;
-use crate::write::commit::{Extra, Reads};
+use crate::write::commit::{ExtraOps, Reads};
 
 /// The most pods that a write compares one by one. The rest of the transaction is left to other conditions.
 const LAPSED_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
-pub(crate) fn stands_at(record: &Record) -> i64 {
+pub(crate) fn counter_value(record: &Record) -> i64 {
     std::str::from_utf8(&record.value).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
@@ -38,8 +38,8 @@ impl Machinery {
         operation: Operation,
         (new, old): (Option<&Value>, Option<&Value>),
         reads: &mut Reads,
-    ) -> Result<Extra, Status> {
-        let mut extra = Extra::default();
+    ) -> Result<ExtraOps, Status> {
+        let mut extra = ExtraOps::default();
         let Some(object) = new.or(old) else { return Ok(extra) };
         let admission = admission(request, operation, old, "");
         let found = self.find_reads(Pass::Count, &admission, request, object, reads)?;
@@ -59,7 +59,7 @@ impl Machinery {
         admission: &AdmissionRequest<'_>,
         (new, old): (Option<&Value>, Option<&Value>),
         found: Found<'_>,
-        extra: &mut Extra,
+        extra: &mut ExtraOps,
     ) -> Result<(), Status> {
         let mut changes: BTreeMap<String, (i64, i64)> = BTreeMap::new();
         for (object, sign) in [(new, 1), (old, -1)] {
@@ -70,12 +70,12 @@ impl Machinery {
         }
         let mut full = Vec::new();
         // Looked up only if a limit is reached.
-        let mut lapsed: Option<Lapsed> = None;
+        let mut lapsed: Option<ReleasedUsage> = None;
         for (counter, (add, max)) in changes.into_iter().filter(|(_, (add, _))| *add != 0) {
             let key = key_of(&counter);
             let record = self.get_record(&key)?;
             // A counter that has overflowed or is negative is wrong, so the objects are counted again.
-            let known = record.as_deref().map(stands_at).filter(|amount| (0..i64::MAX).contains(amount));
+            let known = record.as_deref().map(counter_value).filter(|amount| (0..i64::MAX).contains(amount));
             let begun = known.is_some();
             let exact = match known {
                 Some(amount) => i128::from(amount),
@@ -83,12 +83,12 @@ impl Machinery {
             };
             let [used, sum] = [exact, exact + i128::from(add)].map(|sum| i64::try_from(sum).unwrap_or(i64::MAX));
             if add > 0 && sum > max && lapsed.is_none() {
-                lapsed = Some(self.lapsed(&request.kind, admission, found)?);
+                lapsed = Some(self.released_usage(&request.kind, admission, found)?);
             }
             let freed = lapsed.as_ref().map_or(0, |lapsed| lapsed.of(&counter));
             let room = max.saturating_add(freed);
             if add > 0 && sum > room {
-                full.push(Exceeded { counter, add, used: used.saturating_sub(freed), max });
+                full.push(ExceededLimit { counter, add, used: used.saturating_sub(freed), max });
                 continue;
             }
             let too_many = freed > 0 && lapsed.as_ref().is_some_and(|lapsed| lapsed.pods.len() > LAPSED_COMPARES_MAX);
@@ -102,7 +102,7 @@ impl Machinery {
                 continue;
             }
             if add > 0 {
-                extra.compare.push(Compare::Room { key: key.clone(), add, max: room });
+                extra.compare.push(Compare::CounterFits { key: key.clone(), add, max: room });
             }
             extra.ops.push(Op::Add { key, add });
         }
@@ -125,7 +125,7 @@ impl Machinery {
         entry: &KindEntry,
         admission: &AdmissionRequest<'_>,
         (counter, found): (&str, Found<'_>),
-        extra: &mut Extra,
+        extra: &mut ExtraOps,
     ) -> Result<i128, Status> {
         let (from, to) = entry.range(admission.namespace);
         let mut records = Vec::new();

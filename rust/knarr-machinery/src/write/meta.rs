@@ -17,7 +17,7 @@ const GENERATED_PREFIX_MAX: usize = 58;
 
 /// A random (version 4) UUID.
 pub(crate) fn uuid(machinery: &Machinery) -> String {
-    uuid_of(|| machinery.random())
+    random_uuid(|| machinery.random())
 }
 
 /// `generateName` followed by five random characters.

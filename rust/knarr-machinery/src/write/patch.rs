@@ -74,7 +74,7 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
             .map_err(|error| Status::bad_request(format!("error decoding YAML: {error}")));
         match documents {
             Ok(mut documents) if !documents.is_empty() => Ok(documents.swap_remove(0)),
-            Ok(_) => Ok(knarr_value::Parsed::default()),
+            Ok(_) => Ok(knarr_value::Document::default()),
             Err(status) => Err(status),
         }
     } else {
@@ -93,7 +93,7 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
     };
     let strict: Vec<String> = parsed.strict_errors().collect();
     let value = parsed.value;
-    machinery.received(crate::Received::Patch(&value));
+    machinery.audit_body(crate::RequestBody::Patch(&value));
     let expects = |wanted: &str| {
         let go = if wanted == "array" { "[]handlers.jsonPatchOp" } else { "map[string]interface {}" };
         let found = value.type_name();
@@ -142,7 +142,7 @@ impl Patch {
             copy_status_part(old, &mut part);
             part
         });
-        let (value, strict) = self.difference(part.as_ref().unwrap_or(old), |doc, patch| {
+        let (value, strict) = self.patch_document(part.as_ref().unwrap_or(old), |doc, patch| {
             patch::strategic(&compiled.types, compiled.type_id, doc, patch)
         })?;
         // The text in an error: the strategic patch as Go prints it, otherwise the patched document.
@@ -151,14 +151,14 @@ impl Patch {
             _ => document(request, old, self),
         };
         if !matches!(self, Patch::Strategic { .. })
-            && let Some(why) = body::foreign_kind(&machinery.registry(), &request.kind, &value)
+            && let Some(why) = body::kind_mismatch(&machinery.registry(), &request.kind, &value)
         {
-            return Err(not_decoded(&shown(), &why));
+            return Err(decode_error(&shown(), &why));
         }
         let decoded = compiled.decode(value).map_err(|error| match self {
             // The strategic patch is merged and converted; the others are decoded like a body.
-            Patch::Strategic { .. } => not_decoded(&shown(), error.converter()),
-            _ => not_decoded(&shown(), &error.to_string()),
+            Patch::Strategic { .. } => decode_error(&shown(), error.converter_message()),
+            _ => decode_error(&shown(), &error.to_string()),
         })?;
         warnings.extend(strict_patch(strict, decoded.unknown, options.validation, shown)?);
         let mut value = decoded.value;
@@ -180,7 +180,7 @@ impl Patch {
     }
 
     /// The patched document, and the patch's own strict errors.
-    pub fn difference(
+    pub fn patch_document(
         &self,
         old: &Value,
         strategic: impl Fn(Value, Value) -> Result<Value, PatchError>,
@@ -188,14 +188,14 @@ impl Patch {
         match self {
             Patch::Json { ops, strict } => {
                 let strict = strict.iter().map(|error| format!("json patch {error}")).collect();
-                Ok((patch::json_patch(old.clone(), ops).map_err(refused)?, strict))
+                Ok((patch::json_patch(old.clone(), ops).map_err(patch_error)?, strict))
             }
             Patch::Merge { patch, strict } => {
-                let merged = patch::merge_patch_checked(old.clone(), patch.clone()).map_err(refused)?;
+                let merged = patch::merge_patch_checked(old.clone(), patch.clone()).map_err(patch_error)?;
                 Ok((merged, strict.clone()))
             }
             Patch::Strategic { patch, strict } => {
-                Ok((strategic(old.clone(), patch.clone()).map_err(refused)?, strict.clone()))
+                Ok((strategic(old.clone(), patch.clone()).map_err(patch_error)?, strict.clone()))
             }
             Patch::Apply { .. } => Err(Status::internal("an apply is no difference")),
             Patch::Broken(status) => Err(status.clone()),
@@ -213,7 +213,7 @@ impl Patch {
     ) -> Result<Value, Status> {
         match self {
             Patch::Apply { config, .. } => {
-                ownership::apply(schema, live, config, manager, force, now).map_err(not_applied)
+                ownership::apply(schema, live, config, manager, force, now).map_err(apply_error)
             }
             _ => Err(Status::internal("not an apply")),
         }
@@ -273,14 +273,14 @@ fn strict_patch(
     match validation {
         FieldValidation::Ignore => Ok(Vec::new()),
         FieldValidation::Strict if !duplicates.is_empty() => {
-            Err(not_decoded(&shown(), &format!("strict decoding error: {}", duplicates.join(", "))))
+            Err(decode_error(&shown(), &format!("strict decoding error: {}", duplicates.join(", "))))
         }
         _ => Ok(duplicates),
     }
 }
 
 /// The patch's result is not an object of the kind. The error names the patch as a field of the request.
-fn not_decoded(shown: &str, why: &str) -> Status {
+fn decode_error(shown: &str, why: &str) -> Status {
     let cause = Cause {
         reason: "FieldValueInvalid".to_owned(),
         message: format!("Invalid value: {}: {why}", quote(shown)),
@@ -293,7 +293,7 @@ fn not_decoded(shown: &str, why: &str) -> Status {
 /// again for an error, so that successful patches need no copy.
 fn document(request: &Request, old: &Value, patch: &Patch) -> String {
     let strategic = |doc, _| Ok(doc);
-    let value = patch.difference(old, strategic).map(|(value, _)| value).unwrap_or_default();
+    let value = patch.patch_document(old, strategic).map(|(value, _)| value).unwrap_or_default();
     let mut whole = Map::new();
     whole.insert("apiVersion", request.kind.api_version.as_str());
     whole.insert("kind", request.kind.compiled.kind.as_str());
@@ -303,19 +303,19 @@ fn document(request: &Request, old: &Value, patch: &Patch) -> String {
     String::from_utf8_lossy(&knarr_value::json::to_vec(&Value::Map(whole))).into_owned()
 }
 
-fn refused(error: PatchError) -> Status {
+fn patch_error(error: PatchError) -> Status {
     match &error {
         PatchError::TooLarge(message) => Status::too_large(message),
         PatchError::Unprocessable(_) => {
-            let mut status = Status::other(422, "Invalid", error.answer());
+            let mut status = Status::other(422, "Invalid", error.status_message());
             status.details = Some(Box::default());
             status
         }
-        _ => Status::other(error.code(), error.reason(), error.answer()),
+        _ => Status::other(error.code(), error.reason(), error.status_message()),
     }
 }
 
-fn not_applied(error: ApplyError) -> Status {
+fn apply_error(error: ApplyError) -> Status {
     match error {
         ApplyError::Conflicts { message, causes } => {
             let causes = causes

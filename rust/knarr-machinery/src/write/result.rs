@@ -1,4 +1,4 @@
-//! [`Written`]: the result of writing an object.
+//! [`WriteResult`]: the result of writing an object.
 
 use bytes::Bytes;
 use knarr_base::Revision;
@@ -6,7 +6,7 @@ use knarr_store::Record;
 use knarr_value::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Did {
+pub(crate) enum WriteKind {
     Create,
     /// Also if nothing had to be changed.
     Update,
@@ -14,8 +14,8 @@ pub(crate) enum Did {
 }
 
 /// An object after a write; its last state if the write removed it.
-pub(crate) struct Written {
-    pub did: Did,
+pub(crate) struct WriteResult {
+    pub kind: WriteKind,
     pub stored: Bytes,
     /// The value from which `stored` was encoded, if available.
     pub value: Option<Value>,
@@ -23,9 +23,9 @@ pub(crate) struct Written {
     pub revision: Revision,
 }
 
-impl Written {
+impl WriteResult {
     /// The object as it was read.
     pub fn unchanged(record: &Record) -> Self {
-        Self { did: Did::Update, stored: record.value.clone(), value: None, revision: record.mod_revision }
+        Self { kind: WriteKind::Update, stored: record.value.clone(), value: None, revision: record.mod_revision }
     }
 }

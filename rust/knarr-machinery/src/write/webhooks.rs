@@ -6,14 +6,14 @@
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`, `pkg/admission/reinvocation.go`.
 
 use knarr_admission::matching::is_exempt;
-use knarr_admission::{self as admission, Admitted, Attributes, Cluster, Equivalent, Refused, Webhook};
+use knarr_admission::{self as admission, Attributes, Cluster, MatchedVersion, Rejection, Webhook, WebhookResponse};
 use knarr_base::{BorrowedFuture, User};
 use knarr_schema::admission::Operation;
 use knarr_schema::doc::ScaleDoc;
 use knarr_schema::patch::json_patch;
 use knarr_value::{Value, quote};
 
-use crate::encode::object::typed;
+use crate::encode::object::with_type_meta;
 use crate::encode::scale::scale_of;
 use crate::machinery::Machinery;
 use crate::request::Request;
@@ -55,17 +55,17 @@ impl Subject<'_> {
         }
     }
 
-    fn concerned(&self, webhooks: &[Webhook]) -> bool {
-        webhooks.iter().any(|webhook| webhook.concerns(&self.resource.group, &self.resource.plural))
+    fn matches_any(&self, webhooks: &[Webhook]) -> bool {
+        webhooks.iter().any(|webhook| webhook.may_match(&self.resource.group, &self.resource.plural))
     }
 
-    fn refusal(&self, refused: Refused, object: Option<&Value>) -> Status {
+    fn refusal(&self, refused: Rejection, object: Option<&Value>) -> Status {
         match refused {
-            Refused::NoNamespace(why) => denied(*why),
-            Refused::BadRequest(why) => Status::bad_request(why),
-            Refused::Internal(why) | Refused::Failed(why) => Status::internal(why),
-            Refused::Status(status, warnings) => Status::from_value(&status).with_warnings(&warnings),
-            Refused::Forbidden(why) => {
+            Rejection::NoNamespace(why) => denied(*why),
+            Rejection::BadRequest(why) => Status::bad_request(why),
+            Rejection::Internal(why) | Rejection::Failed(why) => Status::internal(why),
+            Rejection::Status(status, warnings) => Status::from_value(&status).with_warnings(&warnings),
+            Rejection::Forbidden(why) => {
                 let resource = Resource { group: &self.resource.group, plural: &self.resource.plural };
                 Status::forbidden(resource, self.attributes(object, None).name, why)
             }
@@ -76,14 +76,14 @@ impl Subject<'_> {
 /// The mutating webhooks that were asked about a request. One with `reinvocationPolicy: IfNeeded` is asked again if the
 /// object was changed after its turn.
 #[derive(Default)]
-struct Rounds {
+struct Reinvocation {
     second: bool,
     changed: bool,
     asked: Vec<usize>,
     again: Vec<usize>,
 }
 
-impl Rounds {
+impl Reinvocation {
     fn change(&mut self) {
         self.changed = true;
         self.again.append(&mut self.asked);
@@ -91,15 +91,15 @@ impl Rounds {
 }
 
 /// The result of a webhook that lets a request go on.
-enum Answer {
+enum WebhookOutcome {
     /// With the version in which it has seen the object.
-    Admitted(Admitted, Equivalent),
+    Admitted(WebhookResponse, MatchedVersion),
     /// It failed, and is optional.
     FailedOpen,
 }
 
 /// Brings an object that a webhook has changed into its canonical form.
-type Settle<'a> = &'a (dyn Fn(Value) -> Result<Value, Status> + Send + Sync);
+type Normalizer<'a> = &'a (dyn Fn(Value) -> Result<Value, Status> + Send + Sync);
 
 /// A request for an object of a kind, as webhooks see it.
 struct View<'a> {
@@ -112,7 +112,7 @@ impl<'a> View<'a> {
     fn new(request: &'a Request, operation: admission::Operation) -> Self {
         let compiled = &request.kind.compiled;
         let scale = compiled.subresource(&request.subresource).and_then(|info| info.scale.as_ref());
-        let (resource, own) = admission::names(compiled);
+        let (resource, own) = admission::resource_and_kind(compiled);
         let kind = match scale {
             Some(_) => admission::Kind { group: "autoscaling".into(), version: "v1".into(), kind: "Scale".into() },
             None => own,
@@ -131,14 +131,14 @@ impl<'a> View<'a> {
         Self { request, subject, scale }
     }
 
-    fn show(&self, value: &Value) -> Value {
+    fn to_webhook_form(&self, value: &Value) -> Value {
         match self.scale {
             Some(scale) => scale_of(scale, value),
-            None => typed(&self.subject.kind, value),
+            None => with_type_meta(&self.subject.kind, value),
         }
     }
 
-    fn settle(&self, shown: Value) -> Result<Value, Status> {
+    fn normalize(&self, shown: Value) -> Result<Value, Status> {
         if self.scale.is_some() {
             return Ok(shown);
         }
@@ -169,7 +169,7 @@ impl<'a> View<'a> {
 impl Machinery {
     /// Lets the mutating webhooks change an object. If one does, the declared plugins see it again: a new container needs
     /// the defaults of a LimitRange, too.
-    pub(crate) async fn change_by_webhooks(
+    pub(crate) async fn run_mutating_webhooks(
         &self,
         request: &Request,
         value: &mut Value,
@@ -178,7 +178,7 @@ impl Machinery {
         reads: &mut Reads,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let configured = self.configured();
+        let configured = self.admission_config();
         if configured.mutating.is_empty() || request.options.reviewed {
             return Ok(());
         }
@@ -187,16 +187,17 @@ impl Machinery {
             None => (Operation::Create, admission::Operation::Create),
         };
         let view = View::new(request, asked);
-        if !view.subject.concerned(&configured.mutating) {
+        if !view.subject.matches_any(&configured.mutating) {
             return Ok(());
         }
-        let old_shown = old.map(|old| view.show(old));
-        let settle = |shown| view.settle(shown);
-        let mut rounds = Rounds::default();
-        let mut shown = Some(view.show(value));
+        let old_shown = old.map(|old| view.to_webhook_form(old));
+        let settle = |shown| view.normalize(shown);
+        let mut rounds = Reinvocation::default();
+        let mut shown = Some(view.to_webhook_form(value));
         for second in [false, true] {
             rounds.second = second;
-            self.round(&view.subject, &mut shown, old_shown.as_ref(), &settle, &mut rounds, warnings).await?;
+            self.run_mutation_round(&view.subject, &mut shown, old_shown.as_ref(), &settle, &mut rounds, warnings)
+                .await?;
             if !rounds.changed {
                 return Ok(());
             }
@@ -209,35 +210,36 @@ impl Machinery {
                 if *value != before {
                     rounds.change();
                 }
-                shown = Some(view.show(value));
+                shown = Some(view.to_webhook_form(value));
             }
         }
         Ok(())
     }
 
     /// Asks the mutating webhooks one after another, and collects their warnings.
-    async fn round(
+    async fn run_mutation_round(
         &self,
         subject: &Subject<'_>,
         object: &mut Option<Value>,
         old: Option<&Value>,
-        settle: Settle<'_>,
-        rounds: &mut Rounds,
+        settle: Normalizer<'_>,
+        rounds: &mut Reinvocation,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        let configured = self.configured();
+        let configured = self.admission_config();
         for (index, webhook) in configured.mutating.iter().enumerate() {
             if rounds.second && !rounds.again.contains(&index) {
                 continue;
             }
-            let Some(asked) = self.ask_webhook(webhook, subject, (object.as_ref(), old), true).await.transpose() else {
+            let Some(asked) = self.call_webhook(webhook, subject, (object.as_ref(), old), true).await.transpose()
+            else {
                 continue;
             };
             let place = format!("round_{}_index_{index}", u8::from(rounds.second));
-            if !matches!(&asked, Ok(Answer::Admitted(admitted, _)) if admitted.patch.is_some()) {
+            if !matches!(&asked, Ok(WebhookOutcome::Admitted(admitted, _)) if admitted.patch.is_some()) {
                 self.annotate_mutation(webhook, &place, false, None);
             }
-            let Answer::Admitted(admitted, found) = asked? else {
+            let WebhookOutcome::Admitted(admitted, found) = asked? else {
                 self.annotate_failed_open(webhook, "mutation", &place);
                 continue;
             };
@@ -267,7 +269,7 @@ impl Machinery {
     async fn patched(
         &self,
         subject: &Subject<'_>,
-        found: &Equivalent,
+        found: &MatchedVersion,
         shown: &Value,
         patch: &Value,
     ) -> Result<Value, Status> {
@@ -280,14 +282,14 @@ impl Machinery {
     }
 
     /// Asks the validating webhooks about an object that would be stored or, without `value`, deleted.
-    pub(crate) async fn check_by_webhooks(
+    pub(crate) async fn run_validating_webhooks(
         &self,
         request: &Request,
         value: Option<&Value>,
         old: Option<&Value>,
         warnings: &mut Vec<String>,
     ) -> Result<(), Status> {
-        if self.configured().is_empty() || request.options.reviewed {
+        if self.admission_config().is_empty() || request.options.reviewed {
             return Ok(());
         }
         let operation = match (value, old) {
@@ -296,8 +298,8 @@ impl Machinery {
             _ => admission::Operation::Update,
         };
         let view = View::new(request, operation);
-        let mut value = value.map(|value| view.show(value));
-        let old = old.map(|old| view.show(old));
+        let mut value = value.map(|value| view.to_webhook_form(value));
+        let old = old.map(|old| view.to_webhook_form(old));
         warnings.extend(match operation {
             admission::Operation::Delete => self.review(&view.subject, &mut value, old.as_ref()).await?,
             _ => self.check(&view.subject, value.as_ref(), old.as_ref()).await?,
@@ -307,7 +309,7 @@ impl Machinery {
 
     /// Whether webhooks or policies may apply to requests for a resource.
     pub fn is_reviewed(&self, group: &str, plural: &str) -> bool {
-        self.configured().concerns(group, plural)
+        self.admission_config().may_match(group, plural)
     }
 
     /// Asks all webhooks about something that is not stored as such: a deletion, a stream to a pod, an eviction. The object
@@ -319,9 +321,9 @@ impl Machinery {
         old: Option<&'a Value>,
     ) -> BorrowedFuture<'a, Result<Vec<String>, Status>> {
         Box::pin(async move {
-            let mut rounds = Rounds::default();
+            let mut rounds = Reinvocation::default();
             let mut warnings = Vec::new();
-            let changed = self.round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
+            let changed = self.run_mutation_round(subject, object, old, &Ok, &mut rounds, &mut warnings).await;
             changed.map_err(|status| status.with_warnings(&warnings))?;
             let checked = self.check(subject, object.as_ref(), old).await;
             let more = checked.map_err(|status| status.with_warnings(&warnings))?;
@@ -336,7 +338,7 @@ impl Machinery {
         object: Option<&Value>,
         old: Option<&Value>,
     ) -> Result<Vec<String>, Status> {
-        let configured = self.configured();
+        let configured = self.admission_config();
         let check = |cluster: &dyn Cluster| configured.policies.check(&subject.attributes(object, old), cluster);
         let checked = self.with_cluster(check).await?;
         let mut warnings = checked.warnings;
@@ -347,14 +349,14 @@ impl Machinery {
         let asked = configured
             .validating
             .iter()
-            .map(|webhook| Box::pin(self.ask_webhook(webhook, subject, (object, old), false)));
+            .map(|webhook| Box::pin(self.call_webhook(webhook, subject, (object, old), false)));
         let answers = configured.validating.iter().zip(join_all(asked.collect()).await);
         let answers = answers.filter_map(|(webhook, answer)| Some((webhook, answer.transpose()?)));
         let mut refusal = None;
         for (index, (webhook, answer)) in answers.enumerate() {
             match answer {
-                Ok(Answer::Admitted(admitted, _)) => warnings.extend(admitted.warnings),
-                Ok(Answer::FailedOpen) => {
+                Ok(WebhookOutcome::Admitted(admitted, _)) => warnings.extend(admitted.warnings),
+                Ok(WebhookOutcome::FailedOpen) => {
                     self.annotate_failed_open(webhook, "validating", &format!("round_0_index_{index}"))
                 }
                 Err(mut status) => {
@@ -370,43 +372,43 @@ impl Machinery {
     }
 
     /// Asks one webhook. None: it does not apply.
-    async fn ask_webhook(
+    async fn call_webhook(
         &self,
         webhook: &Webhook,
         subject: &Subject<'_>,
         (object, old): (Option<&Value>, Option<&Value>),
         mutating: bool,
-    ) -> Result<Option<Answer>, Status> {
-        if !webhook.concerns(&subject.resource.group, &subject.resource.plural) || is_exempt(&subject.resource) {
+    ) -> Result<Option<WebhookOutcome>, Status> {
+        if !webhook.may_match(&subject.resource.group, &subject.resource.plural) || is_exempt(&subject.resource) {
             return Ok(None);
         }
         let refused = |refused| subject.refusal(refused, object);
-        let wants = |cluster: &dyn Cluster| webhook.wants(&subject.attributes(object, old), cluster);
+        let wants = |cluster: &dyn Cluster| webhook.match_request(&subject.attributes(object, old), cluster);
         let found = self.with_cluster(wants).await?.map_err(refused)?;
         let Some(found) = found else { return Ok(None) };
         let uid = meta::uuid(self);
         let review = if found.kind == subject.kind {
-            webhook.review(&uid, &subject.attributes(object, old), &found)
+            webhook.build_review(&uid, &subject.attributes(object, old), &found)
         } else {
             let mut seen = [object.cloned(), old.cloned()];
             for object in seen.iter_mut().flatten() {
                 *object = self.convert(object, &found.kind).await?;
             }
             let [object, old] = seen;
-            webhook.review(&uid, &subject.attributes(object.as_ref(), old.as_ref()), &found)
+            webhook.build_review(&uid, &subject.attributes(object.as_ref(), old.as_ref()), &found)
         };
         let posted = self.post(&webhook.target, review.into(), webhook.timeout).await;
-        let answer = posted.map_err(|why| webhook.failed(&format!("failed to call webhook: {why}")));
+        let answer = posted.map_err(|why| webhook.call_error(&format!("failed to call webhook: {why}")));
         let read = |answer: bytes::Bytes| {
             let read = webhook.read(&uid, mutating, &answer);
-            if !matches!(read, Err(Refused::Failed(_))) && self.is_audited() {
+            if !matches!(read, Err(Rejection::Failed(_))) && self.is_audited() {
                 self.annotate(webhook.annotations(&answer));
             }
             read
         };
         match answer.and_then(read) {
-            Ok(admitted) => Ok(Some(Answer::Admitted(admitted, found))),
-            Err(Refused::Failed(_)) if webhook.optional => Ok(Some(Answer::FailedOpen)),
+            Ok(admitted) => Ok(Some(WebhookOutcome::Admitted(admitted, found))),
+            Err(Rejection::Failed(_)) if webhook.optional => Ok(Some(WebhookOutcome::FailedOpen)),
             Err(error) => Err(refused(error)),
         }
     }

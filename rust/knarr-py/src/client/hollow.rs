@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use http::Method;
 use knarr_client::{Answer, Error};
-use knarr_hollow::{Failure, Nodes, Plan, Sample, Shots, Template, Until, Watches};
+use knarr_hollow::{Failure, NodeOptions, Nodes, RequestPlan, Sample, TargetState, Template, Watches};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
@@ -29,7 +29,7 @@ fn to_rows(py: Python<'_>, samples: Vec<Sample>) -> Vec<SampleRow<'_>> {
             Ok(revision) => (revision, None),
             Err(Failure { code, body }) => (0, Some((code, PyBytes::new(py, &body)))),
         };
-        (sample.number, sample.again, age, sample.took.as_secs_f64(), revision, failure)
+        (sample.number, sample.is_deletion, age, sample.took.as_secs_f64(), revision, failure)
     };
     samples.into_iter().map(tell).collect()
 }
@@ -67,7 +67,7 @@ impl HollowNodes {
         connections: usize,
         listed: bool,
     ) -> PyResult<Self> {
-        let plan = Plan {
+        let plan = NodeOptions {
             name: Template::new(name),
             labels,
             renewal: to_duration(renewal)?.max(Duration::from_millis(100)),
@@ -127,16 +127,16 @@ impl HollowNodes {
 
     #[getter]
     fn watching(&self) -> usize {
-        self.nodes.figures().watching()
+        self.nodes.stats().watching()
     }
 
     #[getter]
     fn changes(&self) -> u64 {
-        self.nodes.figures().changes()
+        self.nodes.stats().changes()
     }
 
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
-        to_rows(py, self.nodes.take())
+        to_rows(py, self.nodes.take_samples())
     }
 
     fn stop(&self) {
@@ -146,7 +146,7 @@ impl HollowNodes {
 
 /// Requests from one template at a given rate.
 #[pyclass(frozen, module = "knarr._core")]
-struct Volley(knarr_hollow::Volley);
+struct Volley(knarr_hollow::RequestRun);
 
 #[pymethods]
 impl Volley {
@@ -168,37 +168,37 @@ impl Volley {
         let delete = delete.map(|(after, paths, body)| {
             PyResult::Ok((to_duration(after)?, parse_templates(&paths)?, Template::new(&body)))
         });
-        let shots = Shots {
+        let shots = RequestPlan {
             method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
             paths: parse_templates(&paths)?,
             body: Template::new(body),
             content_type: parse_header(content_type)?,
             numbers,
             rate: check_rate(rate)?,
-            together,
+            concurrency: together,
             delete: delete.transpose()?,
         };
         let _inside = runtime()?.enter();
-        Ok(Self(knarr_hollow::Volley::new(transport.get().client.clone(), shots)))
+        Ok(Self(knarr_hollow::RequestRun::new(transport.get().client.clone(), shots)))
     }
 
     #[getter]
     fn begun(&self) -> usize {
-        self.0.begun()
+        self.0.started_count()
     }
 
     #[getter]
     fn ended(&self) -> bool {
-        self.0.ended()
+        self.0.is_finished()
     }
 
     #[getter]
     fn silence(&self) -> f64 {
-        self.0.silence().as_secs_f64()
+        self.0.downtime().as_secs_f64()
     }
 
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
-        to_rows(py, self.0.take())
+        to_rows(py, self.0.take_samples())
     }
 
     fn cancel(&self) {
@@ -221,21 +221,21 @@ impl HeldWatches {
 
     #[getter]
     fn begun(&self) -> usize {
-        self.0.begun()
+        self.0.started_count()
     }
 
     #[getter]
     fn watching(&self) -> usize {
-        self.0.figures().watching()
+        self.0.stats().watching()
     }
 
     #[getter]
     fn changes(&self) -> u64 {
-        self.0.figures().changes()
+        self.0.stats().changes()
     }
 
     fn take<'py>(&self, py: Python<'py>) -> Vec<SampleRow<'py>> {
-        to_rows(py, self.0.take())
+        to_rows(py, self.0.take_samples())
     }
 
     fn cancel(&self) {
@@ -245,14 +245,14 @@ impl HeldWatches {
 
 /// The state of objects, from one list and its watch.
 #[pyclass(frozen, module = "knarr._core")]
-struct Track(knarr_hollow::Track);
+struct Track(knarr_hollow::Tracker);
 
 #[pymethods]
 impl Track {
     #[new]
     fn new(transport: &Bound<'_, Transport>, kind: &str, path: &str) -> PyResult<Self> {
         let _inside = runtime()?.enter();
-        Ok(Self(knarr_hollow::Track::new(transport.get().client.clone(), kind, path)))
+        Ok(Self(knarr_hollow::Tracker::new(transport.get().client.clone(), kind, path)))
     }
 
     #[getter]
@@ -262,18 +262,18 @@ impl Track {
 
     #[getter]
     fn there(&self) -> usize {
-        self.0.there()
+        self.0.count()
     }
 
     fn want(&self, keys: Vec<(String, u64)>) {
-        self.0.want(keys);
+        self.0.set_awaited(keys);
     }
 
     fn missing(&self, py: Python<'_>, until: &str) -> PyResult<usize> {
         let until = match until {
-            "ready" => Until::Ready,
-            "bound" => Until::Bound,
-            "gone" => Until::Gone,
+            "ready" => TargetState::Ready,
+            "bound" => TargetState::Bound,
+            "gone" => TargetState::Gone,
             _ => return Err(PyValueError::new_err(format!("{until:?} is not ready, bound or gone"))),
         };
         Ok(py.detach(|| self.0.missing(until)))
@@ -284,7 +284,7 @@ impl Track {
     fn starts(&self) -> Vec<(String, bool, f64, Option<f64>)> {
         let now = Instant::now();
         let age = |at: Instant| now.saturating_duration_since(at).as_secs_f64();
-        let starts = self.0.starts().into_iter();
+        let starts = self.0.take_startups().into_iter();
         starts.map(|start| (start.key, start.owned, age(start.shown), start.ready.map(age))).collect()
     }
 

@@ -18,11 +18,11 @@ impl Ownership {
     }
 
     fn join(&self, view: &Bound<'_, View>, group: &str, kind: &str, namespaced: bool) -> PyResult<usize> {
-        self.0.lock().join(view.get().feed().shared().clone(), group, kind, namespaced).map_err(view_error)
+        self.0.lock().add_kind(view.get().feed().shared().clone(), group, kind, namespaced).map_err(view_error)
     }
 
     fn part(&self, number: usize) {
-        self.0.lock().part(number);
+        self.0.lock().remove_kind(number);
     }
 
     fn take(&self, py: Python<'_>, number: usize) -> Vec<String> {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use knarr_base::BoxFuture;
-use knarr_client::{Answer, Call, Client, Config, Done, Error, Exec, Follow, Login, Observer, Socket, Stream};
+use knarr_client::{Answer, Call, Client, Config, Error, Exec, Follow, Login, Observer, Socket, StepResult, Stream};
 use knarr_value::{Value, json};
 use parking_lot::Mutex;
 use pyo3::exceptions::{PyTypeError, PyValueError};
@@ -47,7 +47,7 @@ pub enum Outcome {
     Objects(Vec<Value>),
     /// Name, uid and revision of the written object.
     Written([Box<str>; 3]),
-    Plan(Vec<Done>),
+    Plan(Vec<StepResult>),
     Stream(Box<Stream>, bool),
     Socket(Box<Socket>),
     Channel(u8, Bytes),
@@ -97,14 +97,18 @@ impl Outcome {
 
 impl Factories {
     /// Converts the result of a plan's step to (name, uid, revision), an exception or None.
-    fn step_result(&self, py: Python<'_>, done: Done) -> PyResult<Py<PyAny>> {
+    fn step_result(&self, py: Python<'_>, done: StepResult) -> PyResult<Py<PyAny>> {
         Ok(match done {
-            Done::Written { name, uid, revision } => (&*name, &*uid, revision).into_pyobject(py)?.into_any().unbind(),
-            Done::Nothing => py.None(),
-            Done::Refused(answer) => {
+            StepResult::Written { name, uid, revision } => {
+                (&*name, &*uid, revision).into_pyobject(py)?.into_any().unbind()
+            }
+            StepResult::Nothing => py.None(),
+            StepResult::Refused(answer) => {
                 self.exception(py, answer.code, &answer.body, answer.retry_after)?.into_value(py).into_any()
             }
-            Done::Failed(error) => self.exception(py, 0, error.to_string().as_bytes(), None)?.into_value(py).into_any(),
+            StepResult::Failed(error) => {
+                self.exception(py, 0, error.to_string().as_bytes(), None)?.into_value(py).into_any()
+            }
         })
     }
 

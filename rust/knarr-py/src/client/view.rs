@@ -67,7 +67,7 @@ impl View {
     }
 
     fn page(&self, py: Python<'_>, body: &[u8]) -> PyResult<(String, String)> {
-        let page = py.detach(|| self.feed.page(body));
+        let page = py.detach(|| self.feed.apply_page(body));
         page.map(|page| (page.resource_version, page.continue_token)).map_err(view_error)
     }
 
@@ -82,7 +82,7 @@ impl View {
 
     /// Process the next bytes of a watch. An incomplete line is kept for the next call.
     fn chunk(&self, py: Python<'_>, body: &[u8]) -> PyResult<String> {
-        let newest = py.detach(|| self.feed.chunk(body));
+        let newest = py.detach(|| self.feed.apply_chunk(body));
         newest.map(|revision| if revision == 0 { String::new() } else { revision.to_string() }).map_err(view_error)
     }
 
@@ -199,7 +199,7 @@ impl Counts {
         selector: Option<&Bound<'py, PyDict>>,
         namespace: Option<&str>,
     ) -> PyResult<Bound<'py, PyList>> {
-        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
         let rows = PyList::empty(py);
         for group in view.groups(self.number, &Uid::new(uid)) {
@@ -297,7 +297,7 @@ impl Lens {
         selector: Option<&Bound<'py, PyDict>>,
         namespace: &str,
     ) -> PyResult<Bound<'py, PyList>> {
-        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
         self.rows(py, &view, view.orphans(&selector, namespace))
     }
@@ -309,9 +309,9 @@ impl Lens {
         uid: &str,
         selector: Option<&Bound<'py, PyDict>>,
     ) -> PyResult<Bound<'py, PyList>> {
-        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.strays(&Uid::new(uid), &selector))
+        self.rows(py, &view, view.controlled_not_matching(&Uid::new(uid), &selector))
     }
 
     /// The rows whose field, a declared index, equals a string.
@@ -340,9 +340,9 @@ impl Lens {
         selector: Option<&Bound<'py, PyDict>>,
         namespace: Option<&str>,
     ) -> PyResult<Bound<'py, PyList>> {
-        let selector = parse_selector(selector, Selector::of_label_selector)?;
+        let selector = parse_selector(selector, Selector::from_label_selector)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.selected(&selector, namespace))
+        self.rows(py, &view, view.select(&selector, namespace))
     }
 
     /// The rows that have all of these labels; an empty map matches none.
@@ -352,9 +352,9 @@ impl Lens {
         labels: Option<&Bound<'py, PyDict>>,
         namespace: &str,
     ) -> PyResult<Bound<'py, PyList>> {
-        let selector = parse_selector(labels, Selector::of_map)?;
+        let selector = parse_selector(labels, Selector::from_map)?;
         let view = lock(&self.view);
-        self.rows(py, &view, view.selected(&selector, Some(namespace)))
+        self.rows(py, &view, view.select(&selector, Some(namespace)))
     }
 }
 
@@ -384,7 +384,7 @@ fn to_python<'py>(py: Python<'py>, text: &[u8], at: &mut Cursor<'_>, depth: usiz
     let outcome = match at.peek() {
         b'{' => {
             let map = PyDict::new(py);
-            at.members(|key, at| {
+            at.for_each_member(|key, at| {
                 let set = to_python(py, text, at, depth + 1).and_then(|value| map.set_item(&*unescape(key), value));
                 set.map_err(|error| stop(&mut failed, error))
             })
@@ -392,7 +392,7 @@ fn to_python<'py>(py: Python<'py>, text: &[u8], at: &mut Cursor<'_>, depth: usiz
         }
         b'[' => {
             let list = PyList::empty(py);
-            at.elements(|at| {
+            at.for_each_element(|at| {
                 let set = to_python(py, text, at, depth + 1).and_then(|value| list.append(value));
                 set.map_err(|error| stop(&mut failed, error))
             })

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use knarr_gateway::forwarder::{Forwarder as Core, Patience};
+use knarr_gateway::forwarder::{Forwarder as Core, Timeouts};
 use knarr_gateway::readiness::{self, Group, Readiness};
 use knarr_gateway::{listen, tls};
 use pyo3::prelude::*;
@@ -36,8 +36,8 @@ impl Forwarder {
     #[pyo3(signature = (ca, own="", ca_file=None))]
     fn new(ca: &[u8], own: &str, ca_file: Option<PathBuf>) -> PyResult<Self> {
         let own = if own.is_empty() { None } else { Some(own.parse().map_err(value_error)?) };
-        let tls = ca_file.map_or_else(|| tls::trusting(ca), |file| tls::following(ca, file));
-        Ok(Self(Core::new(tls.map_err(value_error)?, own, Patience::default())))
+        let tls = ca_file.map_or_else(|| tls::config_with_ca(ca), |file| tls::config_with_ca_file(ca, file));
+        Ok(Self(Core::new(tls.map_err(value_error)?, own, Timeouts::default())))
     }
 
     /// Listen and forward connections, as long as the object exists. port 0: any. Returns the port. Raises OSError.
@@ -85,9 +85,9 @@ fn ask_masters(
     masters: Vec<String>,
     seconds: f64,
 ) -> PyResult<Vec<Option<ReadinessFields>>> {
-    let (tls, masters) = (tls::trusting(ca).map_err(value_error)?, parse_addresses(&masters)?);
+    let (tls, masters) = (tls::config_with_ca(ca).map_err(value_error)?, parse_addresses(&masters)?);
     let (runtime, limit) = (runtime()?, Duration::try_from_secs_f64(seconds).map_err(value_error)?);
-    let answers = py.detach(|| runtime.block_on(readiness::ask_all(&tls, &masters, limit)));
+    let answers = py.detach(|| runtime.block_on(readiness::probe_all(&tls, &masters, limit)));
     let converted = |answer: Readiness| (answer.ready, answer.member.map(|(group, id)| (to_group_fields(group), id)));
     Ok(answers.into_iter().map(|answer| answer.map(converted)).collect())
 }

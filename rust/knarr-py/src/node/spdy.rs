@@ -35,7 +35,7 @@ impl SpdySession {
     }
 
     fn data(&self, stream: u32, data: &[u8]) -> bool {
-        self.0.lock().data(stream, data)
+        self.0.lock().send_data(stream, data)
     }
 
     fn finish(&self, stream: u32) {

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use knarr_authz::{Attributes, Target};
 use knarr_base::{BoxFuture, Rng, User};
-use knarr_io::scheduler::{Bind, SchedulerOptions, SchedulerThread, Setup, Wiring, configuration as configurations};
+use knarr_io::scheduler::{
+    Bind, SchedulerOptions, SchedulerThread, ServerParts, Setup, configuration as configurations,
+};
 use knarr_io::{SystemClock, SystemRng};
 use knarr_machinery::{Api, Status};
-use knarr_remote::Remote;
+use knarr_remote::RemoteCluster;
 use knarr_value::Value;
 use parking_lot::Mutex;
 use pyo3::exceptions::PyRuntimeError;
@@ -54,7 +56,7 @@ impl Scheduler {
             }
         });
         let runtime = runtime()?.handle().clone();
-        let wiring = Wiring {
+        let wiring = ServerParts {
             machinery: core.machinery.clone(),
             api: core as Arc<dyn Api>,
             bind,
@@ -85,7 +87,7 @@ impl Scheduler {
 /// RemoteScheduler(transport, configuration): follows all changes, and places pods after `lead(True)`.
 #[pyclass(frozen, module = "knarr._core")]
 struct RemoteScheduler {
-    remote: Arc<Remote>,
+    remote: Arc<RemoteCluster>,
     thread: Mutex<Option<SchedulerThread>>,
 }
 
@@ -95,15 +97,15 @@ impl RemoteScheduler {
     #[pyo3(signature = (transport, configuration=None))]
     fn new(transport: PyRef<'_, Transport>, configuration: Option<&[u8]>) -> PyResult<Self> {
         let (options, runtime) = (parse_options(configuration)?, runtime()?.handle().clone());
-        let remote = Arc::new(Remote::new(transport.client.clone(), runtime.clone()));
+        let remote = Arc::new(RemoteCluster::new(transport.client.clone(), runtime.clone()));
         let rng: Box<dyn Fn() -> Box<dyn Rng> + Send> = Box::new(|| Box::new(SystemRng::new()));
         let thread =
-            SchedulerThread::drive(remote.clone(), Setup { clock: Arc::new(SystemClock), rng, runtime, options });
+            SchedulerThread::spawn(remote.clone(), Setup { clock: Arc::new(SystemClock), rng, runtime, options });
         Ok(RemoteScheduler { remote, thread: Mutex::new(Some(thread)) })
     }
 
     fn lead(&self, leads: bool) {
-        self.remote.lead(leads);
+        self.remote.set_leading(leads);
     }
 
     /// Stop the thread, after its current writes. Does nothing if it has already stopped.

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use knarr_scheduler::changes::{SUBJECTS, localize};
+use knarr_scheduler::changes::{SUBJECTS, default_namespace};
 use knarr_scheduler::pod::Pod;
-use knarr_scheduler::{Decisions, Opinion, Options, Problem, configuration, problem};
+use knarr_scheduler::{Decisions, Options, PluginResult, Problem, configuration, problem};
 use knarr_schema::CompiledKind;
 use knarr_value::{Str, Value};
 use parking_lot::Mutex;
@@ -202,7 +202,7 @@ fn read_in_chunks(
 
 /// The object as an API server would store it, if it is of one of these kinds. Objects without a kind are pods.
 fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
-    let object = localize(object);
+    let object = default_namespace(object);
     let name = Some(object.str_at(&["kind"])).filter(|name| !name.is_empty()).unwrap_or("Pod");
     let is_core = matches!(object.str_at(&["apiVersion"]), "" | "v1");
     let Some(kind) = kinds.iter().find(|kind| is_core && kind.kind.as_str() == name) else { return Ok(object) };
@@ -212,7 +212,7 @@ fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
     } else {
         format!("{} {}", kind.singular, field("name"))
     };
-    let check = |value: &Value| match (kind.kind.as_str() == "Pod").then(|| problem::of_pod(value)).flatten() {
+    let check = |value: &Value| match (kind.kind.as_str() == "Pod").then(|| problem::validate_pod(value)).flatten() {
         Some(problem) => Err(format!("{subject}: {problem}")),
         None => Ok(()),
     };
@@ -228,7 +228,7 @@ fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
 }
 
 fn attach_plugin_results(pods: &mut [Pod], nodes: usize, opinions: Vec<PluginResults>) -> Result<(), String> {
-    let mut by_pod: BTreeMap<usize, Vec<Opinion>> = BTreeMap::new();
+    let mut by_pod: BTreeMap<usize, Vec<PluginResult>> = BTreeMap::new();
     for (plugin, why, weight, numbered, admitted, scores) in opinions {
         for (what, length) in [("results", admitted.len()), ("scores", scores.len())] {
             if length != 0 && length != numbered.len() * nodes {
@@ -239,11 +239,11 @@ fn attach_plugin_results(pods: &mut [Pod], nodes: usize, opinions: Vec<PluginRes
             let admitted = admitted.chunks_exact(nodes).nth(row);
             let admitted = admitted.map(|fits| (0..nodes).filter(|at| fits[*at] != 0).collect());
             let scores = scores.chunks_exact(nodes).nth(row).unwrap_or_default().to_vec();
-            let opinion = Opinion { plugin: Str::from(&*plugin), why: Str::from(&*why), admitted, scores, weight };
+            let opinion = PluginResult { plugin: Str::from(&*plugin), why: Str::from(&*why), admitted, scores, weight };
             by_pod.entry(pod).or_default().push(opinion);
         }
     }
-    let mut last: Arc<[Opinion]> = Arc::default();
+    let mut last: Arc<[PluginResult]> = Arc::default();
     for (pod, opinions) in by_pod {
         let pod = pods.get_mut(pod).ok_or_else(|| format!("there is no pod {pod}"))?;
         if *last != *opinions {

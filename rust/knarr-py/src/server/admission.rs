@@ -1,6 +1,6 @@
 //! The type check of ValidatingAdmissionPolicies.
 
-use knarr_admission::types;
+use knarr_admission::type_check;
 use knarr_value::{Value, json};
 use pyo3::prelude::*;
 
@@ -22,7 +22,7 @@ fn check_types(
         let kinds =
             kinds.into_iter().map(|(name, schema)| Ok((name, parse_json(&schema)?))).collect::<PyResult<Vec<_>>>()?;
         let params = params.map(parse_json).transpose()?;
-        Ok(types::check(&parse_json(policy)?, &kinds, params.as_ref()))
+        Ok(type_check::check(&parse_json(policy)?, &kinds, params.as_ref()))
     })
 }
 

@@ -30,7 +30,7 @@ impl AuditQueue {
     }
 
     fn lose(&self, events: u64) {
-        self.0.lose(events);
+        self.0.count_lost(events);
     }
 
     fn close(&self) {

@@ -247,7 +247,7 @@ impl Gateway {
         let mut stop = self.stop.subscribe();
         let news = async {
             tokio::select! {
-                term = self.core.leads(Term(known), wait) => term.0,
+                term = self.core.wait_for_term(Term(known), wait) => term.0,
                 _ = stop.wait_for(|stop| *stop) => known,
             }
         };
@@ -267,7 +267,7 @@ impl Gateway {
         let mut stop = self.stop.subscribe();
         let news = async {
             tokio::select! {
-                revision = self.core.definitions.changed(known, wait) => revision,
+                revision = self.core.definitions.wait_for_change(known, wait) => revision,
                 _ = stop.wait_for(|stop| *stop) => known,
             }
         };
@@ -276,7 +276,7 @@ impl Gateway {
 
     /// Record that all CRDs and APIServices up to this revision are being served.
     fn serve_defined(&self, revision: u64) {
-        self.core.definitions.serve(revision);
+        self.core.definitions.mark_served(revision);
     }
 
     /// The text of /metrics.

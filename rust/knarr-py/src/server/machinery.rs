@@ -14,7 +14,7 @@ use knarr_base::{BoxFuture, Clock, SeededRng, Term, User};
 use knarr_gateway::audit::{self, Audit};
 use knarr_io::SystemClock;
 use knarr_machinery::{
-    Accept, Encoding, Form, HookAnswer, HookCall, Hooks, KindEntry, Machinery, Options, Parts, Request, Response,
+    Accept, Encoding, Form, HookCall, HookResult, Hooks, KindEntry, Machinery, Options, Parts, Request, Response,
     Status, Verb,
 };
 use knarr_schema::ownership::{self, Manager};
@@ -58,7 +58,7 @@ fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-type HookResults = Vec<Result<HookAnswer, Status>>;
+type HookResults = Vec<Result<HookResult, Status>>;
 type Job = (Vec<HookCall>, oneshot::Sender<HookResults>);
 /// Group, kind and step.
 type HookName = (String, String, &'static str);
@@ -135,7 +135,7 @@ fn run_hooks(queue: &HookQueue) {
     }
 }
 
-fn run_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookAnswer, Status> {
+fn run_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookResult, Status> {
     let compiled = &call.kind.compiled;
     let step = call.step.names().first().copied().unwrap_or("");
     let name = (compiled.group.to_string(), compiled.kind.to_string(), step);
@@ -154,7 +154,7 @@ fn run_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookAn
 /// `hook(request, new, old)`: request is a dict (operation, user, uid, groups, extra, namespace, name, subresource,
 /// dryRun). A validating step returns errors: dicts of `field`, `reason` and `detail` (and `value`). A preparing or
 /// mutating step returns the object, or None to leave it unchanged.
-fn call_hook(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookAnswer> {
+fn call_hook(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<HookResult> {
     let request = PyDict::new(py);
     request.set_item("operation", call.operation.as_str())?;
     request.set_item("user", &call.user.name)?;
@@ -168,7 +168,7 @@ fn call_hook(py: Python<'_>, hook: &Py<PyAny>, call: &HookCall) -> PyResult<Hook
     let new = to_python(py, &call.new)?;
     let old = call.old.as_ref().map(|old| to_python(py, old)).transpose()?;
     let answer = hook.bind(py).call1((request, new, old))?;
-    let mut out = HookAnswer::default();
+    let mut out = HookResult::default();
     if answer.is_none() {
         return Ok(out);
     }
@@ -385,7 +385,7 @@ impl PyMachinery {
             options,
         };
         let trail = self.audit.get().and_then(|audit| audit.begin_call(&request, true));
-        let response = py.detach(|| block_on(audit::traced(trail, self.machinery.handle(request))));
+        let response = py.detach(|| block_on(audit::run_audited(trail, self.machinery.handle(request))));
         let code = response.code();
         let answered = match &response {
             Response::Whole { content_type, .. } | Response::Watch { content_type, .. } => *content_type,

@@ -75,7 +75,7 @@ impl Encryption {
 
     #[staticmethod]
     fn keyring(py: Python<'_>, current: Key, others: Vec<Key>) -> PyResult<Bound<'_, PyBytes>> {
-        Ok(PyBytes::new(py, &EncryptedStore::keyring(&current, &others).map_err(store_error)?))
+        Ok(PyBytes::new(py, &EncryptedStore::encode_keyring(&current, &others).map_err(store_error)?))
     }
 
     #[staticmethod]
@@ -93,14 +93,15 @@ impl Encryption {
     }
 
     fn census(&self, py: Python<'_>) -> PyResult<BTreeMap<String, u64>> {
-        py.detach(|| self.store.census()).map_err(store_error)
+        py.detach(|| self.store.count_by_key()).map_err(store_error)
     }
 
     fn rewrite(&self, py: Python<'_>, id: &str, limit: usize) -> PyResult<usize> {
         let runtime = runtime()?;
         let rewrite = async {
             // All transactions start before the first is awaited, so that they share one fsync.
-            let running: Vec<_> = self.store.rewrites(id, limit)?.into_iter().map(|txn| self.store.txn(txn)).collect();
+            let running: Vec<_> =
+                self.store.plan_rewrites(id, limit)?.into_iter().map(|txn| self.store.txn(txn)).collect();
             let count = running.len();
             for txn in running {
                 txn.await?;

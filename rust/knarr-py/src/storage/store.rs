@@ -79,7 +79,11 @@ fn parse_etcd_options(etcd: &Bound<'_, PyDict>) -> PyResult<knarr_etcd::Options>
     let (prefix, cluster, name, address) = (text("prefix")?, text("cluster")?, text("name")?, text("address")?);
     let options = knarr_etcd::Options::new(members, &prefix, &cluster, (&name, &address), Arc::new(SystemClock));
     let known = item("known")?.extract()?;
-    Ok(knarr_etcd::Options { known, tls: tls.map(|(ca, client)| knarr_etcd::TlsFiles { ca, client }), ..options })
+    Ok(knarr_etcd::Options {
+        must_exist: known,
+        tls: tls.map(|(ca, client)| knarr_etcd::TlsFiles { ca, client }),
+        ..options
+    })
 }
 
 fn parse_member_options(member: &Bound<'_, PyDict>) -> PyResult<members::Options> {
@@ -168,7 +172,8 @@ impl Store {
     /// Returns the first key at which two stores differ, or None. Raises OSError.
     fn difference(&self, py: Python<'_>, other: &Self) -> PyResult<Option<String>> {
         let (store, other) = (self.raw(), other.raw());
-        py.detach(|| knarr_etcd::difference(&*store, &*other)).map_err(|error| PyOSError::new_err(error.to_string()))
+        py.detach(|| knarr_etcd::first_difference(&*store, &*other))
+            .map_err(|error| PyOSError::new_err(error.to_string()))
     }
 
     /// The members of the external etcd, each with address, healthy, leads, version, bytes, problem. None for an
@@ -208,7 +213,7 @@ impl Store {
     fn standing<'py>(&self, py: Python<'py>) -> PyResult<Bound<'py, PyDict>> {
         let store = self.inner();
         let (standing, removed) = py.detach(|| {
-            let removed = if let Backend::Embedded(store) = &self.inner { store.removed() } else { false };
+            let removed = if let Backend::Embedded(store) = &self.inner { store.was_removed() } else { false };
             (store.standing(), removed)
         });
         let dict = PyDict::new(py);
@@ -257,7 +262,7 @@ impl Store {
             dict.set_item("address", status.member.address)?;
             dict.set_item("voter", status.member.voter)?;
             dict.set_item("leads", status.leads)?;
-            dict.set_item("heard", status.heard)?;
+            dict.set_item("heard", status.is_active)?;
             dict.set_item("lag", status.lag)?;
             Ok(dict)
         };

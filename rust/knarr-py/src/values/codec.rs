@@ -1,6 +1,6 @@
 //! JSON, YAML, protobuf and quantities for Python, with ordinary dict, list, str, int, float, bool and None objects.
 
-use knarr_value::{Error, Map, Parsed, Quantity, TypeTable, Value, json, protobuf, yaml};
+use knarr_value::{Document, Error, Map, Quantity, TypeTable, Value, json, protobuf, yaml};
 use pyo3::create_exception;
 use pyo3::exceptions::{PyTypeError, PyValueError};
 use pyo3::prelude::*;
@@ -158,7 +158,7 @@ fn to_bytes(object: &Bound<'_, PyAny>) -> PyResult<Vec<u8>> {
     object.extract::<Vec<u8>>().map_err(|_| PyTypeError::new_err("expected str or bytes"))
 }
 
-fn parsed_to_python<'py>(py: Python<'py>, parsed: &Parsed) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
+fn parsed_to_python<'py>(py: Python<'py>, parsed: &Document) -> PyResult<(Bound<'py, PyAny>, Vec<String>)> {
     Ok((to_python(py, &parsed.value)?, parsed.duplicates.clone()))
 }
 
@@ -264,7 +264,11 @@ impl YamlNode {
 #[pyfunction]
 fn yaml_nodes(py: Python<'_>, data: &Bound<'_, PyAny>) -> PyResult<Vec<YamlNode>> {
     let data = to_bytes(data)?;
-    Ok(detach_if_large(py, data.len(), || yaml::nodes(&data)).map_err(codec_error)?.into_iter().map(YamlNode).collect())
+    Ok(detach_if_large(py, data.len(), || yaml::parse_nodes(&data))
+        .map_err(codec_error)?
+        .into_iter()
+        .map(YamlNode)
+        .collect())
 }
 
 #[pyfunction]

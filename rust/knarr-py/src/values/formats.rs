@@ -68,7 +68,7 @@ struct JsonPath(jsonpath::JsonPath);
 impl JsonPath {
     #[new]
     fn new(template: &str) -> PyResult<Self> {
-        jsonpath::JsonPath::template(template).map(Self).map_err(value_error)
+        jsonpath::JsonPath::parse_template(template).map(Self).map_err(value_error)
     }
 
     fn find<'py>(&self, data: &Bound<'py, PyAny>, allow_missing: bool) -> PyResult<Vec<Vec<Bound<'py, PyAny>>>> {

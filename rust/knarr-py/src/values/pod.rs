@@ -16,12 +16,12 @@ struct PyPlacement(Placement);
 impl PyPlacement {
     #[new]
     fn new(spec: &Bound<'_, PyAny>) -> PyResult<Self> {
-        Ok(Self(Placement::of(&from_python(spec)?)))
+        Ok(Self(Placement::from_spec(&from_python(spec)?)))
     }
 
     /// Whether spec.nodeName is this node or not set.
     fn names(&self, node: &str) -> bool {
-        self.0.names(node)
+        self.0.allows_node_name(node)
     }
 
     /// Whether nodeSelector and required node affinity match a node with this name and these labels.

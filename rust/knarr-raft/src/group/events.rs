@@ -22,7 +22,7 @@ pub(super) struct LoggedState {
 }
 
 impl LoggedState {
-    pub fn new(stored: crate::log::Hard) -> Self {
+    pub fn new(stored: crate::log::StoredHardState) -> Self {
         let vote_term = if stored.vote == INVALID_ID { 0 } else { stored.term };
         Self { initial_commit: stored.commit, vote_term, ..Self::default() }
     }
@@ -58,7 +58,8 @@ impl Group {
         let has_led_long = self.logged.leader == Some((self.term(), member))
             && self.ticks - self.logged.elected_at > limits::SILENT_TICKS_MAX;
         for peer in self.membership.members.iter().filter(|peer| peer.id != member) {
-            let responds = self.heard.get(&peer.id).is_some_and(|at| self.ticks - at <= limits::SILENT_TICKS_MAX);
+            let responds =
+                self.last_contact.get(&peer.id).is_some_and(|at| self.ticks - at <= limits::SILENT_TICKS_MAX);
             if responds && self.logged.silent.remove(&peer.id) {
                 info!(%member, peer = peer.id.0, node = peer.name, "peer responds again");
             } else if !responds && has_led_long && self.logged.silent.insert(peer.id) {
@@ -72,7 +73,7 @@ impl Group {
         let (peer, message) = match change {
             Change::Add(peer) => (peer.id, "member added"),
             Change::Promote(id) => (*id, "member promoted to voter"),
-            Change::Describe(peer) => (peer.id, "member updated"),
+            Change::Update(peer) => (peer.id, "member updated"),
             Change::Remove(id) => (*id, "member removed"),
         };
         if self.applied.0 > self.logged.initial_commit {

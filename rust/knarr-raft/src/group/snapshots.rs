@@ -18,37 +18,37 @@ impl Group {
     /// Whether a member is waiting for a snapshot that does not exist yet.
     #[must_use]
     pub fn wants_snapshot(&self) -> bool {
-        self.node.store().wants_snapshot.get() && self.begun.is_none()
+        self.node.store().wants_snapshot.get() && self.pending_snapshot.is_none()
     }
 
     /// The metadata for a snapshot of everything returned so far. Call this before more work is done.
     pub fn begin_snapshot(&mut self) -> Snapshot {
         self.snapshot_at_bytes = self.started_bytes + self.log.appended_bytes;
-        self.begun = Some(self.applied);
+        self.pending_snapshot = Some(self.applied);
         Snapshot { index: self.applied, term: self.applied_term, membership: self.membership.clone() }
     }
 
     /// Records a durable snapshot and removes the segments before it. None means that writing it failed.
     pub fn end_snapshot(&mut self, snapshot: Option<&Snapshot>) -> Result<(), LogError> {
-        self.begun = None;
+        self.pending_snapshot = None;
         let Some(snapshot) = snapshot else { return Ok(()) };
         // A snapshot from another member may be newer.
-        if self.newest.as_ref().is_none_or(|newest| newest.index <= snapshot.index) {
+        if self.newest_snapshot.as_ref().is_none_or(|newest| newest.index <= snapshot.index) {
             let tail = self.node.mut_store();
             tail.snapshot = Some(metadata(snapshot));
             tail.wants_snapshot.set(false);
-            self.newest = Some(snapshot.clone());
+            self.newest_snapshot = Some(snapshot.clone());
         }
         Ok(self.log.release(snapshot.index.0)?)
     }
 
     /// Continues the log in a new segment, and returns its number; None if the disk has no space for it.
     pub fn roll_log(&mut self) -> Result<Option<u32>, LogError> {
-        Ok(self.log.begin_segment(self.hard())?)
+        Ok(self.log.begin_segment(self.hard_state())?)
     }
 
     /// Returns a job for a background thread that creates the next segment's file.
-    pub fn spare(&self) -> impl Fn() -> Result<(), DiskError> + Send + use<> {
+    pub fn spare_segment_job(&self) -> impl Fn() -> Result<(), DiskError> + Send + use<> {
         let (disk, size) = (self.disk.clone(), self.options.log.segment_bytes);
         move || prepare_spare(&*disk, size)
     }

@@ -60,7 +60,7 @@ pub fn read(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
                 }
             }
         }
-        _ => item.complain(problems, format!("Invalid value: {name:?}: knarr supports no arguments for this plugin")),
+        _ => item.report(problems, format!("Invalid value: {name:?}: knarr supports no arguments for this plugin")),
     }
 }
 
@@ -118,7 +118,7 @@ fn fit(strategy: &Field<'_>, problems: &mut Problems) -> Fit {
     for field in strategy.fields(&["type", "resources"], problems) {
         if field.is("type") {
             match field.one_of(&["LeastAllocated", "MostAllocated", "RequestedToCapacityRatio"], problems) {
-                Some(2) => field.complain(problems, "knarr supports LeastAllocated and MostAllocated"),
+                Some(2) => field.report(problems, "knarr supports LeastAllocated and MostAllocated"),
                 position => fit.most = position == Some(1),
             }
             continue;

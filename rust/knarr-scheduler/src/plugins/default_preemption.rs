@@ -36,17 +36,17 @@ pub fn victims<'p>(
 ) -> Result<Victims<'p>, Vec<Reason>> {
     // Everything is put back, so what is known about the node's load stays true.
     let stamp = state.nodes.stamp[at.index()];
-    state.relations.trying = true;
+    state.relations.is_simulating = true;
     lower.iter().for_each(|pod| state.load(at, pod, -1));
     if !fits(state, at, request) {
         let reasons = reasons(state, at, request);
         lower.iter().for_each(|pod| state.load(at, pod, 1));
-        state.relations.trying = false;
+        state.relations.is_simulating = false;
         state.nodes.stamp[at.index()] = stamp;
         return Err(reasons);
     }
     lower.sort_by_key(|pod| importance(pod));
-    let (protected, others) = budgets.part(lower);
+    let (protected, others) = budgets.partition(lower);
     let mut stays = |pod: &&Pod| {
         state.load(at, pod, 1);
         let fits = fits(state, at, request);
@@ -59,7 +59,7 @@ pub fn victims<'p>(
     let violations = pods.len();
     pods.extend(others.into_iter().filter(|pod| !stays(pod)));
     pods.iter().for_each(|pod| state.load(at, pod, 1));
-    state.relations.trying = false;
+    state.relations.is_simulating = false;
     state.nodes.stamp[at.index()] = stamp;
     pods.sort_by_key(|pod| importance(pod));
     Ok(Victims { pods, violations })
@@ -76,10 +76,10 @@ fn importance(pod: &Pod) -> (Reverse<i64>, i64) {
 
 /// Violated budgets, the highest priority, the sum of all priorities, the number of pods, and how long the most
 /// important ones have been running. A lower value is a smaller loss.
-pub type Loss = (usize, i64, i64, usize, Reverse<Option<i64>>);
+pub type PreemptionCost = (usize, i64, i64, usize, Reverse<Option<i64>>);
 
 impl Victims<'_> {
-    pub fn loss(&self) -> Loss {
+    pub fn loss(&self) -> PreemptionCost {
         let highest = self.pods.first().map_or(i64::MIN, |pod| pod.priority);
         // Priorities may be negative, but two pods must be a greater loss than one of them.
         let sum: i64 = self.pods.iter().map(|pod| pod.priority + (1 << 31)).sum();

@@ -10,25 +10,25 @@ use fixedbitset::FixedBitSet;
 
 use super::{Reason, SCORE_MAX};
 use crate::nodes::Ordinal;
-use crate::pod::affinity::{Role, Who};
+use crate::pod::affinity::{PodSelector, Role};
 use crate::profile::Settings;
 use crate::relations::{Definition, Identity, Pods, Preferences, Relations, Rules};
 
 /// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
 pub fn rules(relations: &mut Relations, pod: &Identity, rules: &mut Rules) {
     let of = |role: Role| pod.ties.terms.iter().filter(move |term| term.role == role);
-    let near: Arc<[Who]> = of(Role::Near).map(|term| term.who.clone()).collect();
+    let near: Arc<[PodSelector]> = of(Role::Near).map(|term| term.who.clone()).collect();
     let namespace = relations.labels_of(&pod.namespace);
     rules.first = near.iter().all(|who| who.selects(&pod.namespace, namespace, &pod.labels));
     for term in of(Role::Near) {
-        rules.near.push(relations.tally_of(Definition::by(term.topology.clone(), Pods::Selected(near.clone()))));
+        rules.affinity.push(relations.tally_of(Definition::by(term.topology.clone(), Pods::Selected(near.clone()))));
     }
     for term in of(Role::Apart) {
         let pods = Pods::Selected(Arc::new([term.who.clone()]));
-        rules.apart.push(relations.tally_of(Definition::by(term.topology.clone(), pods)));
+        rules.anti_affinity.push(relations.tally_of(Definition::by(term.topology.clone(), pods)));
     }
-    let excluding = relations.of_others(pod, |role| role == Role::Apart);
-    rules.unwelcome.extend(excluding.into_iter().map(|(_, tally)| tally));
+    let excluding = relations.matching_terms(pod, |role| role == Role::Apart);
+    rules.existing_anti_affinity.extend(excluding.into_iter().map(|(_, tally)| tally));
 }
 
 /// Adds the tallies for preferred terms.
@@ -43,7 +43,7 @@ pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identit
     if settings.ignore_preferences_of_others && preferences.weighted.is_empty() {
         return;
     }
-    for (role, tally) in relations.of_others(pod, |role| role != Role::Apart) {
+    for (role, tally) in relations.matching_terms(pod, |role| role != Role::Apart) {
         let weight = if let Role::Prefers(weight) = role { weight } else { settings.hard_affinity_weight };
         if weight != 0 {
             preferences.weighted.push((weight, tally));
@@ -53,33 +53,33 @@ pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identit
 
 /// Whether no pod matches the affinity terms yet, and this pod matches them itself.
 fn is_first(relations: &Relations, rules: &Rules) -> bool {
-    rules.first && rules.near.iter().all(|id| relations.tally(*id).0.total == 0)
+    rules.first && rules.affinity.iter().all(|id| relations.tally(*id).0.total == 0)
 }
 
 /// Removes the nodes that do not fit.
 pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
     let first = is_first(relations, rules);
-    for id in &rules.near {
+    for id in &rules.affinity {
         let (tally, column) = relations.tally(*id);
         nodes.intersect_with(if first { &column.labelled } else { &tally.over });
     }
-    for id in rules.apart.iter().chain(&rules.unwelcome) {
+    for id in rules.anti_affinity.iter().chain(&rules.existing_anti_affinity) {
         nodes.difference_with(&relations.tally(*id).0.over);
     }
 }
 
 /// Why one node does not fit.
-pub fn lacks(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
+pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
     let over = |id: &usize| relations.tally(*id).0.over.contains(at);
     let labelled = |id: &usize| relations.tally(*id).1.labelled.contains(at);
-    let first = || is_first(relations, rules) && rules.near.iter().all(labelled);
-    if !(rules.near.iter().all(over) || first()) {
-        return Some(Reason::NotNear);
+    let first = || is_first(relations, rules) && rules.affinity.iter().all(labelled);
+    if !(rules.affinity.iter().all(over) || first()) {
+        return Some(Reason::PodAffinity);
     }
-    if rules.apart.iter().any(over) {
-        return Some(Reason::NotApart);
+    if rules.anti_affinity.iter().any(over) {
+        return Some(Reason::PodAntiAffinity);
     }
-    rules.unwelcome.iter().any(over).then_some(Reason::Unwelcome)
+    rules.existing_anti_affinity.iter().any(over).then_some(Reason::ExistingAntiAffinity)
 }
 
 /// Writes the scores of the nodes: the weights of all pods in their domains, from 0 for the lowest sum to 100.

@@ -32,14 +32,14 @@ use crate::state::{Request, State};
 pub const SCORE_MAX: i64 = 100;
 
 /// Why a node's own properties exclude it, according to one plugin.
-fn excludes(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
+fn static_failure(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
     let unless = |passes: bool, reason: Reason| (!passes).then_some(reason);
     match plugin {
         Plugin::NodeUnschedulable => unless(node_unschedulable::passes(nodes, at, demands), Reason::Unschedulable),
         Plugin::NodeName => unless(node_name::passes(nodes, at, demands), Reason::NodeName),
         Plugin::TaintToleration => unless(taint_toleration::passes(nodes, at, demands), Reason::Taint),
         Plugin::NodeAffinity => unless(node_affinity::passes(nodes, at, demands), Reason::Affinity),
-        Plugin::VolumeBinding => volume_binding::lacks(nodes, at, demands),
+        Plugin::VolumeBinding => volume_binding::bound_failure(nodes, at, demands),
         Plugin::VolumeZone => unless(volume_zone::passes(nodes, at, demands), Reason::VolumeZone),
         Plugin::DynamicResources => unless(dynamic_resources::passes(demands), Reason::Devices),
         _ => None,
@@ -49,7 +49,7 @@ fn excludes(plugin: Plugin, nodes: &Nodes, at: Ordinal, demands: &Demands) -> Op
 /// Whether a node's own properties allow a class of pods. The results are kept in a bitmap.
 pub fn static_filter(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
     let mut enabled = PLUGINS.iter().filter(|(plugin, ..)| profile.has(*plugin));
-    enabled.all(|(plugin, ..)| excludes(*plugin, nodes, at, demands).is_none())
+    enabled.all(|(plugin, ..)| static_failure(*plugin, nodes, at, demands).is_none())
 }
 
 /// Whether a node has room now. Relations between pods are not checked here.
@@ -60,9 +60,9 @@ pub fn load_filter(state: &State, at: Ordinal, request: &Request) -> bool {
         && (!profile.has(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, demands))
         && (demands.disks.is_empty() && request.exclusive.is_empty()
             || !profile.has(Plugin::VolumeRestrictions)
-            || volume_restrictions::lacks(state, at, request).is_none())
+            || volume_restrictions::failure(state, at, request).is_none())
         && (!profile.has(Plugin::NodeVolumeLimits) || node_volume_limits::passes(state, at, request))
-        && volume_binding::lacks_new(state, at, request).is_none()
+        && volume_binding::unbound_failure(state, at, request).is_none()
         && request.refusal(at).is_none()
 }
 
@@ -73,18 +73,18 @@ pub fn reasons(state: &State, at: Ordinal, request: &Request) -> Vec<Reason> {
     let of = |plugin: Plugin| -> Vec<Reason> {
         let one = match plugin {
             Plugin::NodePorts => (!node_ports::passes(nodes, at, demands)).then_some(Reason::Ports),
-            Plugin::NodeResourcesFit => return node_resources_fit::lacks(nodes, at, demands),
-            Plugin::VolumeRestrictions => volume_restrictions::lacks(state, at, request),
+            Plugin::NodeResourcesFit => return node_resources_fit::failures(nodes, at, demands),
+            Plugin::VolumeRestrictions => volume_restrictions::failure(state, at, request),
             Plugin::NodeVolumeLimits => {
                 (!node_volume_limits::passes(state, at, request)).then_some(Reason::TooManyVolumes)
             }
             Plugin::VolumeBinding => {
-                let bound = volume_binding::lacks(nodes, at, demands);
-                return bound.into_iter().chain(volume_binding::lacks_new(state, at, request)).collect();
+                let bound = volume_binding::bound_failure(nodes, at, demands);
+                return bound.into_iter().chain(volume_binding::unbound_failure(state, at, request)).collect();
             }
-            Plugin::PodTopologySpread => pod_topology_spread::lacks(relations, rules, at.index()),
-            Plugin::InterPodAffinity => inter_pod_affinity::lacks(relations, rules, at.index()),
-            _ => excludes(plugin, nodes, at, demands),
+            Plugin::PodTopologySpread => pod_topology_spread::failure(relations, rules, at.index()),
+            Plugin::InterPodAffinity => inter_pod_affinity::failure(relations, rules, at.index()),
+            _ => static_failure(plugin, nodes, at, demands),
         };
         one.into_iter().collect()
     };

@@ -4,5 +4,5 @@ use crate::nodes::{Nodes, Ordinal};
 use crate::pod::Demands;
 
 pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
-    demands.placement.names(&nodes.name[at.index()])
+    demands.placement.allows_node_name(&nodes.name[at.index()])
 }

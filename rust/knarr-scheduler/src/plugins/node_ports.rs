@@ -11,7 +11,7 @@ pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
         let key = |address: &str| (wanted.port, wanted.protocol.clone(), address.into());
         // The empty address stands for all addresses, and sorts first.
         let first = taken.range(key("")..).next().map(|(key, _)| key.clone());
-        !first.is_some_and(|(port, protocol, address)| wanted.clashes(&HostPort { protocol, address, port }))
+        !first.is_some_and(|(port, protocol, address)| wanted.conflicts_with(&HostPort { protocol, address, port }))
             && !taken.contains_key(&key(&wanted.address))
     })
 }

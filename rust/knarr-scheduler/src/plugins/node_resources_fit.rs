@@ -21,7 +21,7 @@ pub fn passes(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
 }
 
 /// Whether the pod would fit on the node if it were empty.
-pub fn fits_ever(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
+pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
     let (i, requests) = (at.index(), &demands.requests);
     requests.milli_cpu <= nodes.milli_cpu[i]
         && requests.memory <= nodes.memory[i]
@@ -33,7 +33,7 @@ pub fn fits_ever(nodes: &Nodes, at: Ordinal, demands: &Demands) -> bool {
 const REASONS_MAX: usize = 64;
 
 /// The first insufficient resources, in kube-scheduler's order.
-pub fn lacks(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Vec<Reason> {
+pub fn failures(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Vec<Reason> {
     let (i, requests) = (at.index(), &demands.requests);
     let mut found = Vec::new();
     if nodes.pods[i] >= nodes.pods_max[i] {

@@ -7,11 +7,11 @@ use knarr_value::LabelSelector;
 
 use super::{Reason, SCORE_MAX};
 use crate::nodes::Ordinal;
-use crate::pod::spread::{Among, Constraint, HOSTNAME};
+use crate::pod::spread::{Constraint, HOSTNAME, NodeFilter};
 use crate::profile::Settings;
-use crate::relations::{Definition, Even, Identity, Pods, Preferences, Relations, Rules};
+use crate::relations::{Definition, Identity, Pods, Preferences, Relations, Rules, SoftConstraint};
 use crate::tally::Skew;
-use crate::topology::NOWHERE;
+use crate::topology::NO_DOMAIN;
 
 /// The constraints of a pod, or the default ones with the selector of its Services and its controller.
 fn constraints_of(relations: &Relations, settings: &Settings, pod: &Identity) -> Vec<Constraint> {
@@ -33,7 +33,7 @@ fn constraints_of(relations: &Relations, settings: &Settings, pod: &Identity) ->
     let with = |constraint: &Constraint| {
         let same = defaults.iter().filter(|each| each.soft == constraint.soft);
         let keys = if settings.system_defaults { Vec::new() } else { same.map(|c| c.topology.clone()).collect() };
-        let among = Among { keys, ..pod.ties.among.clone() };
+        let among = NodeFilter { keys, ..pod.ties.among.clone() };
         Constraint { selector: selector.clone(), among, ..constraint.clone() }
     };
     defaults.iter().map(with).collect()
@@ -63,10 +63,10 @@ pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identit
             pods: Pods::Living(pod.namespace.clone(), constraint.selector),
             topology: constraint.topology,
             by_node,
-            among: if by_node { Among::default() } else { constraint.among },
+            among: if by_node { NodeFilter::default() } else { constraint.among },
             skew: None,
         });
-        preferences.even.push(Even { tally, max_skew: constraint.max_skew, by_node });
+        preferences.even.push(SoftConstraint { tally, max_skew: constraint.max_skew, by_node });
     }
 }
 
@@ -80,7 +80,7 @@ pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
 }
 
 /// Why one node does not fit.
-pub fn lacks(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
+pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
     rules.spread.iter().find_map(|id| {
         let (tally, column) = relations.tally(*id);
         if !column.labelled.contains(at) {
@@ -95,7 +95,7 @@ pub fn lacks(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> 
 pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal], scores: &mut Vec<i64>) {
     scores.clear();
     let columns: Vec<_> = preferences.even.iter().map(|even| (even, relations.tally(even.tally))).collect();
-    let is_scored = |at: usize| !preferences.all_labels || columns.iter().all(|(_, (_, c))| c.domain[at] != NOWHERE);
+    let is_scored = |at: usize| !preferences.all_labels || columns.iter().all(|(_, (_, c))| c.domain[at] != NO_DOMAIN);
     let scored: Vec<bool> = nodes.iter().map(|at| is_scored(at.index())).collect();
     let mut sums = vec![0.0; nodes.len()];
     for (even, (tally, column)) in columns {
@@ -110,7 +110,7 @@ pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal]
         };
         let weight = ((domains + 2) as f64).ln();
         for (sum, at) in sums.iter_mut().zip(nodes) {
-            if column.domain[at.index()] != NOWHERE {
+            if column.domain[at.index()] != NO_DOMAIN {
                 *sum += tally.at(column, at.index()) as f64 * weight + (even.max_skew - 1) as f64;
             }
         }

@@ -3,20 +3,20 @@
 
 use super::Reason;
 use crate::nodes::{Nodes, Ordinal};
-use crate::pod::{Demands, Reach};
+use crate::pod::{Demands, VolumeAffinity};
 use crate::profile::Plugin;
 use crate::state::{Request, State};
 
 /// Why a node cannot access the volumes of the bound claims.
-pub fn lacks(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
+pub fn bound_failure(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Reason> {
     demands.volumes.iter().find_map(|reach| match reach {
-        Reach::Terms(terms) => (!nodes.host(at).matches(Some(terms))).then_some(Reason::VolumeElsewhere),
-        Reach::Missing => Some(Reason::VolumeMissing),
+        VolumeAffinity::Terms(terms) => (!nodes.host(at).matches(Some(terms))).then_some(Reason::VolumeElsewhere),
+        VolumeAffinity::Missing => Some(Reason::VolumeMissing),
     })
 }
 
 /// Why the other claims get no volumes on a node. That changes with each reservation, so it is not kept for the class.
-pub fn lacks_new(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
+pub fn unbound_failure(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
     if request.unbound.is_empty() || !state.profile.has(Plugin::VolumeBinding) {
         return None;
     }

@@ -6,7 +6,7 @@ use crate::nodes::Ordinal;
 use crate::state::{Request, State};
 
 /// Why the pod's volumes cannot be used on a node now.
-pub fn lacks(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
+pub fn failure(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
     let taken = &state.nodes.disks[at.index()];
     if request.demands.disks.iter().any(|wanted| taken.keys().any(|disk| disk.clashes(wanted))) {
         return Some(Reason::DiskInUse);

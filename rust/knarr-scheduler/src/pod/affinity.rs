@@ -6,7 +6,7 @@ use super::{LIST_MAX, list};
 
 /// The pods that a term is about.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Who {
+pub struct PodSelector {
     namespaces: Vec<Str>,
     /// Selects further namespaces by their labels.
     namespaces_with: LabelSelector,
@@ -24,15 +24,15 @@ pub enum Role {
 
 /// A term in the spec of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Carried {
+pub struct AffinityTerm {
     pub role: Role,
     pub topology: Str,
-    pub who: Who,
+    pub who: PodSelector,
     /// The number of equal terms before it in the pod's spec. Each of them counts.
     nth: usize,
 }
 
-impl Who {
+impl PodSelector {
     fn of(term: &Value, namespace: &str) -> Self {
         let given: Vec<Str> = list(term, "namespaces").iter().filter_map(Value::as_str).map(Str::from).collect();
         let selector = |field: &str| {
@@ -42,7 +42,7 @@ impl Who {
         let selects_namespaces = term.get("namespaceSelector").is_some_and(|selector| !selector.is_null());
         let mut namespaces = if given.is_empty() && !selects_namespaces { vec![Str::from(namespace)] } else { given };
         namespaces.sort();
-        Who { namespaces, namespaces_with: selector("namespaceSelector"), labels: selector("labelSelector") }
+        PodSelector { namespaces, namespaces_with: selector("namespaceSelector"), labels: selector("labelSelector") }
     }
 
     /// The namespace of all the pods, if it is only one.
@@ -57,14 +57,14 @@ impl Who {
 }
 
 /// All terms in a PodSpec.
-pub fn terms(spec: &Value, namespace: &str) -> Vec<Carried> {
+pub fn terms(spec: &Value, namespace: &str) -> Vec<AffinityTerm> {
     let mut found = Vec::new();
     for (field, role, sign) in [("podAffinity", Role::Near, 1), ("podAntiAffinity", Role::Apart, -1)] {
         let Some(affinity) = spec.path(&["affinity", field]) else { continue };
-        let carried = |role: Role, term: &Value| Carried {
+        let carried = |role: Role, term: &Value| AffinityTerm {
             role,
             topology: Str::from(term.str_at(&["topologyKey"])),
-            who: Who::of(term, namespace),
+            who: PodSelector::of(term, namespace),
             nth: 0,
         };
         let required = list(affinity, "requiredDuringSchedulingIgnoredDuringExecution");
@@ -76,8 +76,8 @@ pub fn terms(spec: &Value, namespace: &str) -> Vec<Carried> {
     }
     found.truncate(LIST_MAX + 1);
     for at in 1..found.len() {
-        let Carried { role, topology, who, .. } = &found[at];
-        let is_equal = |term: &&Carried| term.role == *role && term.topology == *topology && term.who == *who;
+        let AffinityTerm { role, topology, who, .. } = &found[at];
+        let is_equal = |term: &&AffinityTerm| term.role == *role && term.topology == *topology && term.who == *who;
         found[at].nth = found[..at].iter().filter(is_equal).count();
     }
     found

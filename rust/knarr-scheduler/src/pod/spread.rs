@@ -17,14 +17,14 @@ pub struct Constraint {
     pub topology: Str,
     pub selector: LabelSelector,
     pub domains_min: i64,
-    pub among: Among,
+    pub among: NodeFilter,
     /// ScheduleAnyway: it affects the score only.
     pub soft: bool,
 }
 
 /// The nodes on which pods are counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Among {
+pub struct NodeFilter {
     /// Node selector and required node affinity must match.
     pub selected: Option<Arc<Placement>>,
     /// NoSchedule and NoExecute taints must be tolerated.
@@ -40,7 +40,7 @@ pub fn system_defaults() -> Vec<Constraint> {
         topology: Str::from(topology),
         selector: LabelSelector::nothing(),
         domains_min: 1,
-        among: Among::default(),
+        among: NodeFilter::default(),
         soft: true,
     };
     vec![soft(HOSTNAME, 3), soft(ZONE, 5)]
@@ -81,7 +81,7 @@ pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
             topology: Str::from(constraint.str_at(&["topologyKey"])),
             selector: selector.and_then(Result::ok).unwrap_or_else(LabelSelector::nothing),
             domains_min: number("minDomains"),
-            among: Among {
+            among: NodeFilter {
                 selected: selected.clone().filter(|_| policy("nodeAffinityPolicy", "Honor")),
                 tolerated: policy("nodeTaintsPolicy", "Ignore").then(|| tolerated.clone()),
                 keys,
@@ -94,11 +94,11 @@ pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
 
 /// Node selector and required node affinity; None if the pod has neither.
 pub fn selected(spec: &Value) -> Option<Arc<Placement>> {
-    let Placement { selector, required, .. } = Placement::of(spec);
+    let Placement { selector, required, .. } = Placement::from_spec(spec);
     let selects = !selector.is_empty() || required.is_some();
     selects.then(|| Arc::new(Placement { selector, required, ..Placement::default() }))
 }
 
 fn tolerated(spec: &Value) -> Placement {
-    Placement { tolerations: Placement::of(spec).tolerations, ..Placement::default() }
+    Placement { tolerations: Placement::from_spec(spec).tolerations, ..Placement::default() }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use fixedbitset::FixedBitSet;
 
-use super::{FamilyId, Made, Preferences, Relations, Rules};
+use super::{CacheKey, FamilyId, Preferences, Relations, Rules};
 use crate::nodes::Nodes;
 use crate::plugins::{inter_pod_affinity, pod_topology_spread};
 use crate::profile::{Plugin, Profile};
@@ -12,8 +12,8 @@ use crate::profile::{Plugin, Profile};
 impl Relations {
     /// Returns the filter rules of a family, and refreshes their tallies.
     pub fn rules(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Rules> {
-        let moment = self.moment(id);
-        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
+        let moment = self.rules_version(id);
+        let is_current = |(made, of): &CacheKey| *made == moment && Arc::ptr_eq(of, profile);
         let known = self.families[id].rules.as_ref().filter(|(made, _)| is_current(made));
         let rules = match known {
             Some((_, rules)) => rules.clone(),
@@ -30,7 +30,7 @@ impl Relations {
                 self.made += 1;
                 rules.serial = if rules.is_empty() { 0 } else { self.made };
                 let rules = Arc::new(rules);
-                self.families[id].rules = Some(((self.moment(id), profile.clone()), rules.clone()));
+                self.families[id].rules = Some(((self.rules_version(id), profile.clone()), rules.clone()));
                 rules
             }
         };
@@ -40,8 +40,8 @@ impl Relations {
 
     /// Returns the scoring preferences of a family, and refreshes their tallies.
     pub fn preferences(&mut self, profile: &Arc<Profile>, nodes: &Nodes, id: FamilyId) -> Arc<Preferences> {
-        let moment = self.moment(id);
-        let is_current = |(made, of): &Made| *made == moment && Arc::ptr_eq(of, profile);
+        let moment = self.rules_version(id);
+        let is_current = |(made, of): &CacheKey| *made == moment && Arc::ptr_eq(of, profile);
         let known = self.families[id].preferences.as_ref().filter(|(made, _)| is_current(made));
         let preferences = match known {
             Some((_, preferences)) => preferences.clone(),
@@ -51,7 +51,7 @@ impl Relations {
                 inter_pod_affinity::preferences(self, &profile.settings, &pod, &mut preferences);
                 pod_topology_spread::preferences(self, &profile.settings, &pod, &mut preferences);
                 let preferences = Arc::new(preferences);
-                self.families[id].preferences = Some(((self.moment(id), profile.clone()), preferences.clone()));
+                self.families[id].preferences = Some(((self.rules_version(id), profile.clone()), preferences.clone()));
                 preferences
             }
         };
@@ -62,12 +62,14 @@ impl Relations {
 
     /// Whether the rules allow a node.
     pub fn allow(&self, rules: &Rules, at: usize) -> bool {
-        inter_pod_affinity::lacks(self, rules, at).is_none() && pod_topology_spread::lacks(self, rules, at).is_none()
+        inter_pod_affinity::failure(self, rules, at).is_none()
+            && pod_topology_spread::failure(self, rules, at).is_none()
     }
 
     /// Whether the rules allow a node, or would without some of its pods.
     pub fn may_allow(&self, rules: &Rules, at: usize) -> bool {
-        let lacks = pod_topology_spread::lacks(self, rules, at).or_else(|| inter_pod_affinity::lacks(self, rules, at));
+        let lacks =
+            pod_topology_spread::failure(self, rules, at).or_else(|| inter_pod_affinity::failure(self, rules, at));
         lacks.is_none_or(|reason| reason.is_resolvable())
     }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use knarr_base::Instant;
 
-use super::gang::Together;
+use super::gang::GangBinding;
 use super::{Assignment, Choice, Failure, Outcome, Scheduler, key_of};
 use crate::attachments::ClaimName;
-use crate::gang::Name;
+use crate::gang::GangKey;
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
 use crate::queue::Key;
@@ -20,11 +20,11 @@ pub(super) struct Binding {
     /// When it stops waiting for its volumes.
     deadline: Instant,
     /// None: it need not wait for others.
-    pub together: Option<Together>,
+    pub together: Option<GangBinding>,
 }
 
 /// A gang whose members are bound together.
-struct Gathered {
+struct GangReadiness {
     members: usize,
     /// All of their claims have volumes.
     ready: bool,
@@ -53,7 +53,7 @@ impl Scheduler {
         pod: &Pod,
         at: Ordinal,
         reservations: Vec<Reservation>,
-        together: Option<Together>,
+        together: Option<GangBinding>,
         now: Instant,
     ) -> Outcome {
         self.queue.remove(&key);
@@ -105,15 +105,16 @@ impl Scheduler {
     }
 
     /// The pods whose claims have been bound meanwhile, and those that have waited in vain and are tried again.
-    pub(super) fn bound_claims(&mut self, now: Instant) -> Vec<Outcome> {
+    pub(super) fn poll_bindings(&mut self, now: Instant) -> Vec<Outcome> {
         if !std::mem::take(&mut self.claims_changed) && self.binding_due.is_none_or(|due| now < due) {
             return Vec::new();
         }
-        let checked: Vec<_> = self.binding.iter().map(|(key, each)| (key, each, self.check(each, now))).collect();
-        let mut gathered: BTreeMap<&Name, Gathered> = BTreeMap::new();
+        let checked: Vec<_> =
+            self.binding.iter().map(|(key, each)| (key, each, self.check_binding(each, now))).collect();
+        let mut gathered: BTreeMap<&GangKey, GangReadiness> = BTreeMap::new();
         for (_, binding, verdict) in &checked {
             let Some(together) = &binding.together else { continue };
-            let gang = gathered.entry(&together.name).or_insert(Gathered { members: 0, ready: true });
+            let gang = gathered.entry(&together.name).or_insert(GangReadiness { members: 0, ready: true });
             gang.members += 1;
             gang.ready &= *verdict == Ok(true);
         }
@@ -149,7 +150,7 @@ impl Scheduler {
     }
 
     /// Whether the pod's own volumes are ready. Errors: why it cannot be bound to its node.
-    fn check(&self, binding: &Binding, now: Instant) -> Result<bool, String> {
+    fn check_binding(&self, binding: &Binding, now: Instant) -> Result<bool, String> {
         let Choice { assignment: Assignment { node, .. }, reservations } = &binding.choice;
         let at = self.state.nodes.ordinal(node);
         let at = at.ok_or_else(|| format!("failed to get node {node:?}: node {node:?} not found"))?;

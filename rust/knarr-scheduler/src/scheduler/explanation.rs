@@ -14,7 +14,7 @@ use crate::state::Request;
 /// What the plugins said about one node. Without reasons and scores, the node was not examined, because enough others
 /// had been found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct NodeResult {
     pub node: Str,
     /// Why it did not fit.
     pub reasons: Vec<String>,
@@ -24,25 +24,25 @@ pub struct Seen {
 
 /// A decision, and what it was based on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Account {
+pub struct Explanation {
     /// The chosen node, or why there is none.
     pub chosen: Result<Str, String>,
-    pub nodes: Vec<Seen>,
+    pub nodes: Vec<NodeResult>,
 }
 
 impl Scheduler {
     /// Requests an explanation of the next decision about this pod.
-    pub fn watch(&mut self, namespace: &str, name: &str) {
+    pub fn explain_next(&mut self, namespace: &str, name: &str) {
         (self.watched, self.account) = (Some(key_of(namespace, name)), None);
     }
 
     /// Takes the explanation of the last decision about that pod.
-    pub fn account(&mut self) -> Option<Account> {
+    pub fn account(&mut self) -> Option<Explanation> {
         self.account.take()
     }
 
     /// Called after `place`, while everything is as it was for the decision.
-    pub(super) fn give_account(&mut self, request: &Request, found: &Result<Ordinal, String>) {
+    pub(super) fn record_explanation(&mut self, request: &Request, found: &Result<Ordinal, String>) {
         let mut feasible = self.scratch.feasible.clone();
         if let (Ok(at), true) = (found, feasible.is_empty()) {
             feasible.push(*at); // the nominated node was taken without looking at others
@@ -60,10 +60,10 @@ impl Scheduler {
                 Some(_) => Vec::new(),
                 None => plugins::reasons(&self.state, at, request).iter().map(ToString::to_string).collect(),
             };
-            Seen { node: nodes.name[index].clone(), reasons, scores }
+            NodeResult { node: nodes.name[index].clone(), reasons, scores }
         });
         let chosen = found.clone().map(|at| nodes.name[at.index()].clone());
-        self.account = Some(Account { chosen, nodes: seen.collect() });
+        self.account = Some(Explanation { chosen, nodes: seen.collect() });
     }
 
     /// Scores the nodes once for each plugin, with all others switched off.

@@ -60,7 +60,7 @@ impl Scheduler {
         self.profiles.first().map(|(profile, _)| profile.name.clone()).unwrap_or_default()
     }
 
-    pub fn knows(&self, namespace: &str, name: &str) -> bool {
+    pub fn has_pod(&self, namespace: &str, name: &str) -> bool {
         self.pods.contains_key(&super::key_of(namespace, name))
     }
 }

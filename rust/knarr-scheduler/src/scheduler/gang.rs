@@ -22,7 +22,7 @@ use std::sync::Arc;
 use knarr_base::Instant;
 
 use super::{Assignment, Binding, Entry, Outcome, Release, Scheduler, Unschedulable, key_of};
-use crate::gang::Name;
+use crate::gang::GangKey;
 use crate::nodes::Ordinal;
 use crate::pod::Pod;
 use crate::pod::gang::{Gang, MIN_AVAILABLE};
@@ -30,7 +30,7 @@ use crate::queue::Key;
 use crate::volumes::Reservation;
 
 /// A member that got a node.
-struct Placed {
+struct PlacedMember {
     key: Key,
     pod: Arc<Pod>,
     at: Ordinal,
@@ -39,8 +39,8 @@ struct Placed {
 
 /// A gang whose members are bound together.
 #[derive(Clone, Debug)]
-pub(super) struct Together {
-    pub name: Name,
+pub(super) struct GangBinding {
+    pub name: GangKey,
     pub min: usize,
 }
 
@@ -50,15 +50,15 @@ impl Scheduler {
         let (group, name) = (&gang.group, (pod.namespace.clone(), gang.group.clone()));
         let Some(min) = gang.min else {
             let why = format!("pod group {group}: the annotation {MIN_AVAILABLE} must be a positive number");
-            return self.hold(std::slice::from_ref(next), next, &why, now);
+            return self.park_members(std::slice::from_ref(next), next, &why, now);
         };
         let (with, waiting) = self.members_of(&name);
         let had = with.len() + self.gangs.succeeded(&name);
         let there = had + waiting.len();
         if there < min {
-            waiting.iter().for_each(|key| self.deny(key));
+            waiting.iter().for_each(|key| self.clear_nomination(key));
             let why = format!("pod group {group}: {there} of {min} pods exist");
-            return self.hold(std::slice::from_ref(next), next, &why, now);
+            return self.park_members(std::slice::from_ref(next), next, &why, now);
         }
         let (mut placed, mut lacking, mut why) = (Vec::new(), waiting, String::new());
         // Repeat, because a member may have affinity to one that is placed later.
@@ -67,10 +67,10 @@ impl Scheduler {
             before = lacking.len();
             for key in std::mem::take(&mut lacking) {
                 let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) else { continue };
-                match self.find(&key, &pod) {
+                match self.place_member(&key, &pod) {
                     Ok((at, reservations)) => {
-                        self.settle(&key, &pod, at);
-                        placed.push(Placed { key, pod, at, reservations });
+                        self.assume(&key, &pod, at);
+                        placed.push(PlacedMember { key, pod, at, reservations });
                     }
                     Err(message) => {
                         why = message;
@@ -81,10 +81,10 @@ impl Scheduler {
         }
         if had + placed.len() < min {
             why = format!("pod group {group}: nodes for {} of {min} pods: {why}", had + placed.len());
-            for Placed { key, pod, at, reservations } in placed {
+            for PlacedMember { key, pod, at, reservations } in placed {
                 self.state.volumes.cancel(&reservations);
                 self.state.load(at, &pod, -1);
-                self.state.nodes.leave(at, &key);
+                self.state.nodes.remove_pod(at, &key);
                 if let Some(entry) = self.pods.get_mut(&key) {
                     entry.placed_on = None;
                 }
@@ -93,26 +93,26 @@ impl Scheduler {
             placed = Vec::new();
             self.openings += 1; // what was found out meanwhile is no longer true
             if !with.is_empty() {
-                self.gangs.start(&name, gang, now, false);
+                self.gangs.start_timeout(&name, gang, now, false);
             }
         }
         let mut outcomes: Vec<Outcome> = Vec::new();
         let incomplete = self.gangs.bound(&name) < min;
         if incomplete && !placed.is_empty() {
-            self.gangs.start(&name, gang, now, true);
+            self.gangs.start_timeout(&name, gang, now, true);
         }
         let waits = incomplete && placed.iter().any(|member| !member.reservations.is_empty());
-        for Placed { key, pod, at, reservations } in placed {
-            let together = waits.then(|| Together { name: name.clone(), min });
+        for PlacedMember { key, pod, at, reservations } in placed {
+            let together = waits.then(|| GangBinding { name: name.clone(), min });
             outcomes.push(self.assign(key, &pod, at, reservations, together, now));
         }
         self.wake();
-        outcomes.extend(self.hold(&lacking, next, &why, now));
+        outcomes.extend(self.park_members(&lacking, next, &why, now));
         outcomes
     }
 
     /// The members that have a node, and those that wait for one.
-    fn members_of(&self, name: &Name) -> (Vec<Key>, Vec<Key>) {
+    fn members_of(&self, name: &GangKey) -> (Vec<Key>, Vec<Key>) {
         let is = |key: &Key, test: fn(&Entry) -> bool| self.pods.get(key).is_some_and(test);
         let has_node = |entry: &Entry| entry.placed_on.is_some() || !entry.pod.node.is_empty();
         let (with, without): (Vec<Key>, Vec<Key>) =
@@ -123,7 +123,7 @@ impl Scheduler {
     /// The gangs that are not complete although their time is over, and give back their nodes.
     pub(super) fn release_gangs(&mut self, now: Instant) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
-        while let Some(name) = self.gangs.due(now) {
+        while let Some(name) = self.gangs.pop_expired(now) {
             let (with, waiting) = self.members_of(&name);
             let pods = with.iter().filter_map(|key| self.pods.get(key)).map(|entry| entry.pod.clone());
             let (bound, chosen): (Vec<Arc<Pod>>, Vec<Arc<Pod>>) = pods.partition(|pod| !pod.node.is_empty());
@@ -138,7 +138,7 @@ impl Scheduler {
                 gang.group, placed, gang.timeout_seconds
             );
             for pod in chosen {
-                self.give_back(&key_of(&pod.namespace, &pod.name), now);
+                self.requeue(&key_of(&pod.namespace, &pod.name), now);
                 outcomes.push(unschedulable(&pod, message.clone()));
             }
             if !bound.is_empty() {
@@ -150,22 +150,22 @@ impl Scheduler {
                 });
                 outcomes.push(Outcome::Released(Release { pods: pods.collect(), message }));
             }
-            self.gangs.pause(now);
+            self.gangs.extend_deadlines(now);
         }
         outcomes
     }
 
     /// Requeues the other members after the binding of one has failed.
-    pub(super) fn part(&mut self, together: &Together, now: Instant) {
+    pub(super) fn requeue_gang(&mut self, together: &GangBinding, now: Instant) {
         let of_gang = |binding: &Binding| binding.together.as_ref().is_some_and(|each| each.name == together.name);
         let mut others: Vec<Key> =
             self.binding.iter().filter(|(_, binding)| of_gang(binding)).map(|(key, _)| key.clone()).collect();
         others.sort_unstable();
-        others.iter().for_each(|key| self.give_back(key, now));
+        others.iter().for_each(|key| self.requeue(key, now));
     }
 
     /// Parks the pods until something changes. `next` is the one that was taken from the queue.
-    fn hold(&mut self, keys: &[Key], next: &Key, why: &str, now: Instant) -> Vec<Outcome> {
+    fn park_members(&mut self, keys: &[Key], next: &Key, why: &str, now: Instant) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
         for key in keys {
             let Some(pod) = self.pods.get(key).map(|entry| entry.pod.clone()) else { continue };
@@ -179,17 +179,17 @@ impl Scheduler {
     }
 
     /// A node and volumes for one pod, without evicting others.
-    fn find(&mut self, key: &Key, pod: &Pod) -> Result<(Ordinal, Vec<Reservation>), String> {
+    fn place_member(&mut self, key: &Key, pod: &Pod) -> Result<(Ordinal, Vec<Reservation>), String> {
         let profile = self.profile_of(pod).ok_or_else(|| format!("no profile is named {:?}", pod.scheduler))?;
         let own = self.release(key);
         self.state.profile = self.profiles[profile].0.clone();
         let request = self.request_of(pod)?;
-        let lower = self.lower(pod.priority);
+        let lower = self.nominations_below(pod.priority);
         self.load_reserved(&lower, -1);
-        let plain = own.is_none() && lower.is_empty() && !request.is_special();
+        let plain = own.is_none() && lower.is_empty() && !request.has_own_constraints();
         let found = self.place(&request, pod.priority, own.and_then(|own| own.at), plain);
         if self.watched.as_ref() == Some(key) {
-            self.give_account(&request, &found);
+            self.record_explanation(&request, &found);
         }
         self.load_reserved(&lower, 1);
         if found.is_err() {

@@ -7,7 +7,7 @@ use fixedbitset::FixedBitSet;
 use knarr_value::{Str, Value};
 
 use super::Scheduler;
-use crate::class::{Class, Moment};
+use crate::class::{Class, StateVersion};
 use crate::nodes::{Nodes, Ordinal};
 use crate::plugins::{
     self, allocated, balanced_allocation, image_locality, inter_pod_affinity, node_affinity, node_resources_fit,
@@ -44,16 +44,16 @@ impl Scheduler {
         first: Option<Ordinal>,
         plain: bool,
     ) -> Result<Ordinal, String> {
-        let moment = self.moment(request);
+        let moment = self.state_version(request);
         let State { profile, nodes, .. } = &self.state;
         let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
-        if let Some(message) = class.hopeless.get(moment, i64::MAX).filter(|_| plain) {
+        if let Some(message) = class.filter_failures.get(moment, i64::MAX).filter(|_| plain) {
             self.scratch.feasible.clear();
             return Err(message.to_owned());
         }
         self.scratch.open.clone_from(&class.admitted);
         if !request.rules.is_empty() {
-            self.respect(request, &self.promised(priority));
+            self.filter_by_relations(request, &self.nominations_at_least(priority));
         }
         let Scheduler { state, profiles, scratch: Scratch { open, feasible, scores, .. }, start, .. } = self;
         let takes = |at: &Ordinal| open.contains(at.index()) && plugins::load_filter(state, *at, request);
@@ -63,19 +63,20 @@ impl Scheduler {
         }
         let wanted = feasible_wanted(state.nodes.len(), state.profile.nodes_percent.unwrap_or(0));
         let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.demands);
-        let plain_load = !request.is_special() && request.demands.ports.is_empty() && request.demands.disks.is_empty();
+        let plain_load =
+            !request.has_own_constraints() && request.demands.ports.is_empty() && request.demands.disks.is_empty();
         // Writing into full lists is twice as fast as appending.
         feasible.resize(wanted, Ordinal(0));
         scores.resize(wanted, 0);
         let mut found = 0;
         let mut last = *start;
-        for index in around(open, *start) {
+        for index in ones_from(open, *start) {
             let at = Ordinal(index as u32);
-            let score = rate(class, &state.profile, &state.nodes, at);
+            let score = load_score(class, &state.profile, &state.nodes, at);
             if score != FULL && (plain_load || plugins::load_filter(state, at, request)) {
                 feasible[found] = at;
                 scores[found] = i64::from(score);
-                found = found + 1;
+                found += 1;
                 last = index;
                 if found == wanted {
                     break;
@@ -87,7 +88,7 @@ impl Scheduler {
         if feasible.is_empty() {
             let message = explain(state, request);
             if plain {
-                class.hopeless.put(moment, i64::MAX, &message);
+                class.filter_failures.put(moment, i64::MAX, &message);
             }
             return Err(message);
         }
@@ -98,22 +99,22 @@ impl Scheduler {
             return Ok(only);
         }
         self.add_scores(request);
-        Ok(self.best())
+        Ok(self.pick_best())
     }
 
-    pub(super) fn moment(&self, request: &Request) -> Moment {
+    pub(super) fn state_version(&self, request: &Request) -> StateVersion {
         let rules = request.rules.serial;
         let changes = self.state.relations.changes(&request.rules);
-        Moment { openings: self.openings, rules, changes }
+        StateVersion { openings: self.openings, rules, changes }
     }
 
     /// Removes the nodes that the relations to other pods exclude. A node must be possible with and without the pods
     /// that have reserved resources there.
-    fn respect(&mut self, request: &Request, promised: &[(Ordinal, Arc<Pod>)]) {
+    fn filter_by_relations(&mut self, request: &Request, promised: &[(Ordinal, Arc<Pod>)]) {
         let State { nodes, relations, .. } = &mut self.state;
         let open = &mut self.scratch.open;
         relations.restrict(&request.rules, open);
-        relations.trying = true;
+        relations.is_simulating = true;
         for (at, _) in promised {
             if open.contains(at.index()) {
                 let there = || promised.iter().filter(|(node, _)| node == at);
@@ -122,7 +123,7 @@ impl Scheduler {
                 there().for_each(|(_, pod)| relations.count(nodes, pod.family, *at, false, -1));
             }
         }
-        relations.trying = false;
+        relations.is_simulating = false;
     }
 
     /// Writes the weighted scores of the feasible nodes.
@@ -131,7 +132,7 @@ impl Scheduler {
         let Scratch { feasible, scores, .. } = &mut self.scratch;
         let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
         scores.clear();
-        scores.extend(feasible.iter().map(|at| i64::from(rate(class, profile, nodes, *at))));
+        scores.extend(feasible.iter().map(|at| i64::from(load_score(class, profile, nodes, *at))));
         self.add_scores(request);
     }
 
@@ -191,7 +192,7 @@ impl Scheduler {
     }
 
     /// A random one of the nodes with the highest score.
-    fn best(&mut self) -> Ordinal {
+    fn pick_best(&mut self) -> Ordinal {
         let Scratch { feasible, scores, .. } = &self.scratch;
         let highest = scores.iter().copied().max().unwrap_or(0);
         let ties = scores.iter().filter(|score| **score == highest).count() as u64;
@@ -214,7 +215,7 @@ impl Scheduler {
             let State { profile, nodes, .. } = &self.state;
             let class = self.profiles[request.profile].1.get(profile, nodes, &request.demands);
             self.scratch.open.clone_from(&class.admitted);
-            self.respect(&request, &[]);
+            self.filter_by_relations(&request, &[]);
             let state = &self.state;
             let Scratch { open, feasible, .. } = &mut self.scratch;
             feasible.clear();
@@ -224,7 +225,7 @@ impl Scheduler {
             let names = self.scratch.feasible.iter().map(|at| self.state.nodes.name[at.index()].clone());
             names.zip(self.scratch.scores.iter().copied()).collect()
         });
-        self.state.relations.part(pod.family);
+        self.state.relations.leave(pod.family);
         found.unwrap_or_default()
     }
 }
@@ -234,21 +235,21 @@ const FULL: i32 = i32::MIN;
 
 /// Returns the cached score of a node's load for a class, or `FULL`.
 #[inline(always)]
-fn rate(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
+fn load_score(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
     let (known, score) = class.scores[at.index()];
-    if known == nodes.stamp[at.index()] { score } else { rate_again(class, profile, nodes, at) }
+    if known == nodes.stamp[at.index()] { score } else { refresh_load_score(class, profile, nodes, at) }
 }
 
 #[cold]
-fn rate_again(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
+fn refresh_load_score(class: &mut Class, profile: &Profile, nodes: &Nodes, at: Ordinal) -> i32 {
     let fits = !profile.has(Plugin::NodeResourcesFit) || node_resources_fit::passes(nodes, at, &class.demands);
-    let score = if fits { by_load(profile, nodes, at, &class.demands) } else { FULL };
+    let score = if fits { compute_load_score(profile, nodes, at, &class.demands) } else { FULL };
     class.scores[at.index()] = (nodes.stamp[at.index()], score);
     score
 }
 
 /// The weighted scores of the plugins that depend on the load of the node.
-fn by_load(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> i32 {
+fn compute_load_score(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> i32 {
     let fit = profile.weight(Plugin::NodeResourcesFit);
     let balanced = profile.weight(Plugin::NodeResourcesBalancedAllocation);
     let mut score = fit * allocated::score(&profile.fit, nodes, at, demands);
@@ -261,15 +262,15 @@ fn by_load(profile: &Profile, nodes: &Nodes, at: Ordinal, demands: &Demands) -> 
 const BITS: usize = usize::BITS as usize;
 
 /// Iterates over the set bits from `start`, and wraps around. A decision spends most of its time here.
-pub(super) fn around(set: &FixedBitSet, start: usize) -> Around<'_> {
+pub(super) fn ones_from(set: &FixedBitSet, start: usize) -> WrappingOnes<'_> {
     let words = set.as_slice();
     let start = if start / BITS < words.len() { start } else { 0 };
     let at = start / BITS;
     let mask = usize::MAX << (start % BITS);
-    Around { words, at, word: words.get(at).map_or(0, |word| word & mask), left: words.len(), last: !mask }
+    WrappingOnes { words, at, word: words.get(at).map_or(0, |word| word & mask), left: words.len(), last: !mask }
 }
 
-pub(super) struct Around<'s> {
+pub(super) struct WrappingOnes<'s> {
     words: &'s [usize],
     /// The current word, and the bits of it that are left.
     at: usize,
@@ -279,7 +280,7 @@ pub(super) struct Around<'s> {
     last: usize,
 }
 
-impl Iterator for Around<'_> {
+impl Iterator for WrappingOnes<'_> {
     type Item = usize;
 
     #[inline]
@@ -306,11 +307,11 @@ fn explain(state: &State, request: &Request) -> String {
             *counts.entry(reason).or_default() += 1;
         }
     }
-    counted(state.nodes.len(), counts.into_iter().map(|(reason, count)| (reason.to_string(), count)))
+    format_reasons(state.nodes.len(), counts.into_iter().map(|(reason, count)| (reason.to_string(), count)))
 }
 
 /// A message with the number of nodes for each reason.
-pub(super) fn counted(nodes: usize, reasons: impl IntoIterator<Item = (String, usize)>) -> String {
+pub(super) fn format_reasons(nodes: usize, reasons: impl IntoIterator<Item = (String, usize)>) -> String {
     let mut parts: Vec<String> = reasons.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
     parts.sort();
     format!("0/{nodes} nodes are available: {}.", parts.join(", "))

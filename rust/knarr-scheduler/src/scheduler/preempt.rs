@@ -11,11 +11,11 @@ use std::sync::Arc;
 
 use knarr_value::Str;
 
-use super::place::{around, counted};
+use super::place::{format_reasons, ones_from};
 use super::{Assignment, Entry, Scheduler};
 use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
-use crate::plugins::default_preemption::{self as preemption, Loss};
+use crate::plugins::default_preemption::{self as preemption, PreemptionCost};
 use crate::plugins::{self, Reason, load_filter, node_ports, node_resources_fit, volume_binding};
 use crate::pod::Pod;
 use crate::profile::Plugin;
@@ -35,7 +35,7 @@ pub(super) struct Nomination {
 }
 
 /// What is reported and done for a pod without a node. The fields are those of `Unschedulable`.
-pub(super) struct Room {
+pub(super) struct PreemptionResult {
     pub message: String,
     pub nominated: Option<Str>,
     pub victims: Vec<Assignment>,
@@ -43,19 +43,19 @@ pub(super) struct Room {
 
 impl Scheduler {
     /// Processes the nominated node in a Pod object. A decision made here stays valid until an object contains it.
-    pub(super) fn note_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, said_before: bool) {
+    pub(super) fn sync_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, said_before: bool) {
         if waits && !pod.nominated.is_empty() {
             self.release(key);
             self.reserve(key, pod.nominated.clone(), pod.clone());
         } else if !waits || said_before {
-            self.deny(key);
+            self.clear_nomination(key);
         }
     }
 
     /// Stop reserving resources for a pod, which others may use now.
-    pub(super) fn deny(&mut self, key: &Key) {
+    pub(super) fn clear_nomination(&mut self, key: &Key) {
         if self.release(key).is_some() {
-            self.opened();
+            self.release_parked();
         }
     }
 
@@ -63,7 +63,7 @@ impl Scheduler {
     pub(super) fn reserve(&mut self, key: &Key, node: Str, pod: Arc<Pod>) {
         let at = self.state.nodes.ordinal(&node);
         if let Some(at) = at {
-            self.state.nodes.load(at, &pod.demands, 1);
+            self.state.nodes.add_load(at, &pod.demands, 1);
         }
         self.ranks.insert((pod.priority, key.clone()));
         self.nominated.insert(key.clone(), Nomination { node, at, pod });
@@ -73,7 +73,7 @@ impl Scheduler {
         let nomination = self.nominated.remove(key)?;
         self.ranks.remove(&(nomination.pod.priority, key.clone()));
         if let Some(at) = nomination.at {
-            self.state.nodes.load(at, &nomination.pod.demands, -1);
+            self.state.nodes.add_load(at, &nomination.pod.demands, -1);
         }
         Some(nomination)
     }
@@ -90,34 +90,34 @@ impl Scheduler {
     }
 
     /// The reservations that a pod of this priority may use.
-    pub(super) fn lower(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
+    pub(super) fn nominations_below(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
         let lower = self.ranks.range(..(priority, Key::from("")));
         let found = lower.filter_map(|(_, key)| self.nominated.get(key));
         found.filter_map(|each| Some((each.at?, each.pod.clone()))).collect()
     }
 
     /// The pods of at least this priority that have reserved resources, and their nodes.
-    pub(super) fn promised(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
+    pub(super) fn nominations_at_least(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
         let others = self.nominated.values().filter(|each| each.pod.priority >= priority);
         others.filter_map(|each| Some((each.at?, each.pod.clone()))).collect()
     }
 
     pub(super) fn load_reserved(&mut self, reserved: &[(Ordinal, Arc<Pod>)], sign: i64) {
-        reserved.iter().for_each(|(at, pod)| self.state.nodes.load(*at, &pod.demands, sign));
+        reserved.iter().for_each(|(at, pod)| self.state.nodes.add_load(*at, &pod.demands, sign));
     }
 
     /// Decides which pods to evict for a pod that fits on no node.
     ///
     /// own: what is reserved for it. request: None if no node could help. plain: see `place`.
-    pub(super) fn make_room(
+    pub(super) fn preempt(
         &mut self,
         own: Option<&Nomination>,
         pod: &Pod,
         request: Option<&Request>,
         why: String,
         plain: bool,
-    ) -> Room {
-        let stays = |message| Room { message, nominated: None, victims: Vec::new() };
+    ) -> PreemptionResult {
+        let stays = |message| PreemptionResult { message, nominated: None, victims: Vec::new() };
         if self.state.nodes.is_empty() || !self.state.profile.has(Plugin::DefaultPreemption) {
             return stays(why);
         }
@@ -126,20 +126,22 @@ impl Scheduler {
         if !pod.preempts {
             return stays(add("not eligible due to preemptionPolicy=Never."));
         }
-        if own.and_then(|own| own.at).is_some_and(|at| self.is_being_emptied(at, pod.priority)) {
+        if own.and_then(|own| own.at).is_some_and(|at| self.has_terminating_victims(at, pod.priority)) {
             return stays(add("not eligible due to a terminating pod on the nominated node."));
         }
         match self.best_victims(request, pod.priority, plain) {
             Ok((at, victims)) => {
                 let node = self.state.nodes.name[at.index()].clone();
-                Room { message: why, nominated: Some(node), victims }
+                PreemptionResult { message: why, nominated: Some(node), victims }
             }
-            Err(said) => Room { message: add(&said), nominated: own.map(|_| Str::default()), victims: Vec::new() },
+            Err(said) => {
+                PreemptionResult { message: add(&said), nominated: own.map(|_| Str::default()), victims: Vec::new() }
+            }
         }
     }
 
     /// Whether pods that were evicted for one of this priority still exist.
-    fn is_being_emptied(&self, at: Ordinal, priority: i64) -> bool {
+    fn has_terminating_victims(&self, at: Ordinal, priority: i64) -> bool {
         let lower = self.state.nodes.residents[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
         lower.filter_map(|(_, key)| self.pods.get(key)).any(|entry| entry.pod.preempted)
     }
@@ -152,21 +154,21 @@ impl Scheduler {
         priority: i64,
         plain: bool,
     ) -> Result<(Ordinal, Vec<Assignment>), String> {
-        let moment = request.map(|request| self.moment(request)).unwrap_or_default();
+        let moment = request.map(|request| self.state_version(request)).unwrap_or_default();
         let Scheduler { state, profiles, pods, budgets, start, .. } = self;
         let mut reasons: BTreeMap<String, usize> = BTreeMap::new();
-        let mut found: Vec<(Ordinal, Loss)> = Vec::new();
+        let mut found: Vec<(Ordinal, PreemptionCost)> = Vec::new();
         let mut asked = 0;
         if let Some(request) = request {
             let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.demands);
-            if let Some(message) = class.futile.get(moment, priority).filter(|_| plain) {
+            if let Some(message) = class.preemption_failures.get(moment, priority).filter(|_| plain) {
                 return Err(message.to_owned());
             }
             // The loss depends on nothing but the class and the node.
-            let lasts = request.rules.is_empty() && !request.is_special();
+            let lasts = request.rules.is_empty() && !request.has_own_constraints();
             class.losses.prepare((priority, budgets.version), &state.nodes);
             let wanted = preemption::candidates_wanted(&state.profile, state.nodes.len());
-            for at in around(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
+            for at in ones_from(&class.admitted, *start).map(|index| Ordinal(index as u32)) {
                 if let Some(loss) = class.losses.get(&state.nodes, at).filter(|_| lasts) {
                     asked += 1;
                     found.push((at, loss));
@@ -179,12 +181,12 @@ impl Scheduler {
                 let port_taken =
                     state.profile.has(Plugin::NodePorts) && !node_ports::passes(&state.nodes, at, &request.demands);
                 let helps = port_taken
-                    || node_resources_fit::fits_ever(&state.nodes, at, &request.demands)
+                    || node_resources_fit::fits_empty_node(&state.nodes, at, &request.demands)
                         && (request.rules.is_empty()
                             || !load_filter(state, at, request)
                             || state.relations.may_allow(&request.rules, at.index()));
                 // No eviction frees a volume.
-                let no_volume = volume_binding::lacks_new(state, at, request).is_some()
+                let no_volume = volume_binding::unbound_failure(state, at, request).is_some()
                     && !plugins::reasons(state, at, request).iter().all(Reason::is_resolvable);
                 if !helps || no_volume {
                     continue;
@@ -229,17 +231,17 @@ impl Scheduler {
         if nodes.len() > asked {
             reasons.insert(NOT_HELPFUL.into(), nodes.len() - asked);
         }
-        let message = counted(nodes.len(), reasons);
+        let message = format_reasons(nodes.len(), reasons);
         if let Some(request) = request.filter(|_| plain) {
             let class = profiles[request.profile].1.get(&state.profile, nodes, &request.demands);
-            class.futile.put(moment, priority, &message);
+            class.preemption_failures.put(moment, priority, &message);
         }
         Err(message)
     }
 }
 
 /// Enough nodes are compared, one of them without violating a budget.
-fn is_enough(found: &[(Ordinal, Loss)], wanted: usize) -> bool {
+fn is_enough(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> bool {
     found.len() >= wanted && found.iter().any(|(_, loss)| loss.0 == 0)
 }
 

@@ -30,7 +30,7 @@ struct Buckets {
 }
 
 /// Labels of which every matching node has at least one. None: there are no such labels.
-fn demanded(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
+fn required_labels(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
     let narrowness = |each: &&Requirement| (each.key != HOSTNAME, each.values.len());
     let mut labels = Vec::new();
     for term in terms? {
@@ -44,7 +44,7 @@ impl Index {
     /// terms: the nodes that can access it; None: all.
     pub fn insert(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
         let buckets = self.0.entry(class.clone()).or_default();
-        let Some(labels) = demanded(terms) else {
+        let Some(labels) = required_labels(terms) else {
             buckets.unlabeled.insert(entry.clone());
             return;
         };
@@ -57,7 +57,7 @@ impl Index {
     pub fn remove(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
         let Some(buckets) = self.0.get_mut(class) else { return };
         buckets.unlabeled.remove(entry);
-        for (key, value) in demanded(terms).unwrap_or_default() {
+        for (key, value) in required_labels(terms).unwrap_or_default() {
             let Some(values) = buckets.by_label.get_mut(key) else { continue };
             if values.get_mut(value).is_some_and(|entries| entries.remove(entry) && entries.is_empty()) {
                 values.remove(value);

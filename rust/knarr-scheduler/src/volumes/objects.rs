@@ -59,7 +59,7 @@ impl Claim {
     pub fn of(name: &str, object: &Value) -> Self {
         let text = |path: &[&str]| Str::from(object.str_at(path));
         let (volume, phase) = (text(&["spec", "volumeName"]), text(&["status", "phase"]));
-        let completed = given(object, &["metadata", "annotations", BIND_COMPLETED]).is_some();
+        let completed = non_null(object, &["metadata", "annotations", BIND_COMPLETED]).is_some();
         let selector = |selector| LabelSelector::from_value(selector).unwrap_or_else(|_| LabelSelector::nothing());
         Claim {
             id: Identity::of(name, object),
@@ -67,7 +67,7 @@ impl Claim {
             bound: !volume.is_empty() && (completed || phase == "Bound"),
             volume,
             phase,
-            deleting: given(object, &["metadata", "deletionTimestamp"]).is_some(),
+            deleting: non_null(object, &["metadata", "deletionTimestamp"]).is_some(),
             selected_node: Some(text(&["metadata", "annotations", SELECTED_NODE])).filter(|node| !node.is_empty()),
             assumed: None,
             class: class_of(object),
@@ -75,7 +75,7 @@ impl Claim {
             block: object.str_at(&["spec", "volumeMode"]) == "Block",
             attributes_class: text(&["spec", "volumeAttributesClassName"]),
             storage: quantity(object, &["spec", "resources", "requests", "storage"]),
-            selector: given(object, &["spec", "selector"]).map(selector),
+            selector: non_null(object, &["spec", "selector"]).map(selector),
         }
     }
 
@@ -84,7 +84,7 @@ impl Claim {
     }
 
     /// Why no new pod may use it.
-    pub fn defect(&self) -> Option<String> {
+    pub fn unusable_reason(&self) -> Option<String> {
         let (name, volume) = (&self.id.name, &self.volume);
         if self.phase == "Lost" {
             return Some(format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"));
@@ -95,7 +95,7 @@ impl Claim {
 
 /// The `claimRef` of a volume.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct ClaimRef {
     pub claim: ClaimName,
     /// Empty: whichever claim has that name.
     pub uid: Str,
@@ -108,9 +108,9 @@ pub struct Volume {
     pub terms: Option<Vec<Term>>,
     pub available: bool,
     pub deleting: bool,
-    pub claim_ref: Option<Holder>,
+    pub claim_ref: Option<ClaimRef>,
     /// The `claimRef` that the scheduler is writing to this version of it.
-    pub assumed: Option<Holder>,
+    pub assumed: Option<ClaimRef>,
     pub class: Str,
     pub modes: Vec<Str>,
     pub block: bool,
@@ -124,15 +124,15 @@ pub struct Volume {
 impl Volume {
     pub fn of(name: &str, object: &Value) -> Self {
         let text = |of: &Value, field: &str| Str::from(of.str_at(&[field]));
-        let required = given(object, &["spec", "nodeAffinity", "required"]);
+        let required = non_null(object, &["spec", "nodeAffinity", "required"]);
         let labels = object.path(&["metadata", "labels"]);
         Volume {
             id: Identity::of(name, object),
-            terms: required.map(|required| list(required, "nodeSelectorTerms").iter().map(Term::of).collect()),
+            terms: required.map(|required| list(required, "nodeSelectorTerms").iter().map(Term::from_value).collect()),
             available: object.str_at(&["status", "phase"]) == "Available",
-            deleting: given(object, &["metadata", "deletionTimestamp"]).is_some(),
-            claim_ref: given(object, &["spec", "claimRef"])
-                .map(|to| Holder { claim: (text(to, "namespace"), text(to, "name")), uid: text(to, "uid") }),
+            deleting: non_null(object, &["metadata", "deletionTimestamp"]).is_some(),
+            claim_ref: non_null(object, &["spec", "claimRef"])
+                .map(|to| ClaimRef { claim: (text(to, "namespace"), text(to, "name")), uid: text(to, "uid") }),
             assumed: None,
             class: class_of(object),
             modes: texts(object, &["spec", "accessModes"]),
@@ -141,11 +141,11 @@ impl Volume {
             storage: quantity(object, &["spec", "capacity", "storage"]).unwrap_or_else(|| Quantity::new(0)),
             zones: labels.map(volume_zone::zones).unwrap_or_default(),
             labels: labels.cloned().unwrap_or_default(),
-            attachment: given(object, &["spec", "csi"]).map(|csi| (text(csi, "driver"), text(csi, "volumeHandle"))),
+            attachment: non_null(object, &["spec", "csi"]).map(|csi| (text(csi, "driver"), text(csi, "volumeHandle"))),
         }
     }
 
-    pub fn holder(&self) -> Option<&Holder> {
+    pub fn holder(&self) -> Option<&ClaimRef> {
         self.assumed.as_ref().or(self.claim_ref.as_ref())
     }
 
@@ -200,8 +200,8 @@ pub struct Capacity {
 impl Capacity {
     /// None: it has no size, or no node can access it.
     pub fn of(object: &Value) -> Option<Self> {
-        let topology = given(object, &["nodeTopology"])?;
-        let mut term = Term::of(topology);
+        let topology = non_null(object, &["nodeTopology"])?;
+        let mut term = Term::from_value(topology);
         let equal = labels_of(topology.get("matchLabels")).into_iter();
         term.labels.extend(equal.map(|(key, value)| one_of(key, vec![value])));
         Some(Capacity {
@@ -217,7 +217,7 @@ fn one_of(key: Str, values: Vec<Str>) -> Requirement {
 }
 
 fn class_of(object: &Value) -> Str {
-    let annotated = given(object, &["metadata", "annotations", BETA_CLASS]).and_then(Value::as_str);
+    let annotated = non_null(object, &["metadata", "annotations", BETA_CLASS]).and_then(Value::as_str);
     Str::from(annotated.unwrap_or_else(|| object.str_at(&["spec", "storageClassName"])))
 }
 
@@ -231,6 +231,6 @@ fn quantity(object: &Value, path: &[&str]) -> Option<Quantity> {
     value.as_i64().map(Quantity::new).or_else(|| Quantity::parse(value.as_str()?).ok())
 }
 
-fn given<'v>(object: &'v Value, path: &[&str]) -> Option<&'v Value> {
+fn non_null<'v>(object: &'v Value, path: &[&str]) -> Option<&'v Value> {
     object.path(path).filter(|value| !value.is_null())
 }

@@ -12,7 +12,7 @@
 
 use knarr_value::{Str, Value, value};
 
-use super::objects::{Holder, Identity, SELECTED_NODE, Volume};
+use super::objects::{ClaimRef, Identity, SELECTED_NODE, Volume};
 use super::{Host, Volumes};
 use crate::attachments::ClaimName;
 
@@ -62,8 +62,8 @@ impl Reservation {
         (self.namespace.clone(), self.claim.name.clone())
     }
 
-    fn holder(&self) -> Holder {
-        Holder { claim: self.key(), uid: self.claim.uid.clone() }
+    fn holder(&self) -> ClaimRef {
+        ClaimRef { claim: self.key(), uid: self.claim.uid.clone() }
     }
 }
 
@@ -125,7 +125,7 @@ impl Volumes {
             let what = if reservation.volume.is_some() { "binding" } else { "provisioning pvc" };
             return Err(format!("failed to check {what}: persistentvolumeclaim {name:?} not found"));
         };
-        if let Some(why) = claim.defect() {
+        if let Some(why) = claim.unusable_reason() {
             return Err(why);
         }
         // It may have got another volume than the chosen one, and that volume may not have arrived yet.

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use knarr_value::{Str, Value};
 
-use super::node::{Additional, Checks, Child, Kind, List, Node};
-use super::old_items::Counterparts;
+use super::node::{AdditionalProperties, Checks, Child, Kind, List, Node};
+use super::old_items::OldItems;
 use crate::error::{FieldError, Reason, quote};
 
 /// Validation stops after this many bytes of errors. Each item of a long list may repeat a long part of the schema.
@@ -20,7 +20,7 @@ pub(super) const ERROR_BYTES_MAX: usize = 1 << 20;
 /// The errors of a value, and how many checks it has passed.
 #[derive(Default)]
 struct Outcome {
-    errors: Vec<Found>,
+    errors: Vec<SchemaError>,
     /// The texts of `errors`.
     texts: BTreeSet<String>,
     text_bytes: usize,
@@ -28,13 +28,13 @@ struct Outcome {
 }
 
 /// An error with its full text, by which Kubernetes removes duplicates.
-struct Found {
+struct SchemaError {
     error: FieldError,
     text: String,
 }
 
 impl Outcome {
-    fn add(&mut self, found: Found) {
+    fn add(&mut self, found: SchemaError) {
         if !self.is_full() && self.texts.insert(found.text.clone()) {
             self.text_bytes += found.text.len();
             self.errors.push(found);
@@ -53,64 +53,67 @@ impl Outcome {
 
 /// The counterpart of a value in the old object. Its node says how the items of a list correspond.
 #[derive(Clone, Copy)]
-struct Old<'a> {
+struct OldValue<'a> {
     value: &'a Value,
     old: &'a Value,
     node: &'a Node,
 }
 
-impl<'a> Old<'a> {
-    fn key(self, name: &str) -> Option<Old<'a>> {
+impl<'a> OldValue<'a> {
+    fn key(self, name: &str) -> Option<OldValue<'a>> {
         let (value, old) = (self.value.get(name)?, self.old.get(name)?);
         match self.node.child(name) {
-            Child::Known(node) => Some(Old { value, old, node }),
+            Child::Known(node) => Some(OldValue { value, old, node }),
             _ => None,
         }
     }
 
     /// Indexes the old items. Only lists of type `map` can be correlated.
-    fn items(self) -> Option<Counterparts<'a>> {
+    fn items(self) -> Option<OldItems<'a>> {
         let List::Map(keys) = &self.node.list else { return None };
-        Some(Counterparts::new(self.old.as_list()?, keys))
+        Some(OldItems::new(self.old.as_list()?, keys))
     }
 
-    fn index(self, index: usize, items: &Counterparts<'a>) -> Option<Old<'a>> {
+    fn index(self, index: usize, items: &OldItems<'a>) -> Option<OldValue<'a>> {
         let value = self.value.as_list()?.get(index)?;
-        let old = items.of(value)?;
-        Some(Old { value, old, node: self.node.items.as_deref()? })
+        let old = items.find(value)?;
+        Some(OldValue { value, old, node: self.node.items.as_deref()? })
     }
 }
 
 /// Validates a value that replaces `old`. `prefix` is added to the field paths of errors, but not to their messages.
 pub fn check(node: &Node, value: &Value, prefix: &str, old: Option<&Value>) -> Vec<FieldError> {
-    let old = old.map(|old| Old { value, old, node });
-    let outcome = Walk { prefix }.ratcheted(node, value, &mut String::new(), old);
+    let old = old.map(|old| OldValue { value, old, node });
+    let outcome = Validator { prefix }.check_ratcheted(node, value, &mut String::new(), old);
     outcome.errors.into_iter().map(|found| found.error).collect()
 }
 
-struct Walk<'a> {
+struct Validator<'a> {
     prefix: &'a str,
 }
 
-impl Walk<'_> {
+impl Validator<'_> {
     /// An error at a path. `said` follows the path in the text.
-    fn at(&self, reason: Reason, path: &str, value: impl Into<Value>, said: &str) -> Found {
+    fn error_at(&self, reason: Reason, path: &str, value: impl Into<Value>, said: &str) -> SchemaError {
         let text = format!("{path} in body {said}");
         let detail = match reason {
             Reason::Required | Reason::TooLong | Reason::TooMany | Reason::NotSupported => String::new(),
             _ => text.clone(),
         };
-        Found { error: FieldError { path: self.place(path), reason, value: Some(value.into()), detail }, text }
+        SchemaError {
+            error: FieldError { path: self.field_path(path), reason, value: Some(value.into()), detail },
+            text,
+        }
     }
 
     /// An error of a combination of schemas, which Kubernetes reports without a path.
-    fn combined(&self, path: &str, said: &str) -> Found {
+    fn combinator_error(&self, path: &str, said: &str) -> SchemaError {
         let text = format!("{} {said}", quote(path));
         let place = if self.prefix.is_empty() { "<nil>" } else { self.prefix };
-        Found { error: FieldError::invalid(place, "", text.as_str()), text }
+        SchemaError { error: FieldError::invalid(place, "", text.as_str()), text }
     }
 
-    fn place(&self, path: &str) -> String {
+    fn field_path(&self, path: &str) -> String {
         let path = path.strip_prefix('.').unwrap_or(path);
         match (self.prefix, path) {
             ("", "") => "<nil>".to_owned(),
@@ -121,8 +124,8 @@ impl Walk<'_> {
     }
 
     /// Validates a value, ignoring its errors if it is unchanged.
-    fn ratcheted(&self, node: &Node, value: &Value, path: &mut String, old: Option<Old<'_>>) -> Outcome {
-        let mut outcome = self.value(node, value, path, old);
+    fn check_ratcheted(&self, node: &Node, value: &Value, path: &mut String, old: Option<OldValue<'_>>) -> Outcome {
+        let mut outcome = self.check_value(node, value, path, old);
         if !outcome.errors.is_empty() && old.is_some_and(|old| old.old == old.value) {
             outcome.errors.clear();
             outcome.texts.clear();
@@ -131,35 +134,35 @@ impl Walk<'_> {
         outcome
     }
 
-    fn value(&self, node: &Node, value: &Value, path: &mut String, old: Option<Old<'_>>) -> Outcome {
+    fn check_value(&self, node: &Node, value: &Value, path: &mut String, old: Option<OldValue<'_>>) -> Outcome {
         static NONE: Checks = Checks::NONE;
         knarr_cel::interrupt::check();
         let checks = node.checks.as_deref().unwrap_or(&NONE);
         let mut out = Outcome::default();
         let typed = node.int_or_string || node.kind != Kind::Any;
         if typed || checks.format.is_some() {
-            match self.mistyped(node, checks, value, path) {
+            match self.type_error(node, checks, value, path) {
                 Some(error) => out.add(error),
                 None => out.matches += 1,
             }
             out.matches += usize::from(!value.is_null());
         }
         if value.is_null() {
-            self.enumeration(checks, value, path, &mut out);
+            self.check_enum(checks, value, path, &mut out);
             return out;
         }
-        self.combinations(checks, value, path, old, &mut out);
+        self.check_combinators(checks, value, path, old, &mut out);
         out.matches += 3; // combinations, the enumeration and the whole
         match value {
-            Value::Str(text) => self.text(checks, text, path, &mut out),
-            Value::Int(_) | Value::Float(_) => self.number(checks, value, path, &mut out),
+            Value::Str(text) => self.check_string(checks, text, path, &mut out),
+            Value::Int(_) | Value::Float(_) => self.check_number(checks, value, path, &mut out),
             Value::List(items) => {
-                let old_items = old.and_then(Old::items);
+                let old_items = old.and_then(OldValue::items);
                 for (index, item) in items.iter().enumerate() {
                     if let Some(inner) = node.items.as_ref().filter(|_| !out.is_full()) {
                         let end = path.len();
                         path.push_str(&format!("[{index}]"));
-                        out.merge(self.ratcheted(
+                        out.merge(self.check_ratcheted(
                             inner,
                             item,
                             path,
@@ -168,19 +171,19 @@ impl Walk<'_> {
                         path.truncate(end);
                     }
                 }
-                self.sizes(items.len(), (checks.min_items, checks.max_items), "items", path, &mut out);
+                self.check_size(items.len(), (checks.min_items, checks.max_items), "items", path, &mut out);
                 out.matches += 2;
             }
             _ => {}
         }
-        self.enumeration(checks, value, path, &mut out);
+        self.check_enum(checks, value, path, &mut out);
         if value.as_map().is_some() {
-            self.object(node, checks, value, path, old, &mut out);
+            self.check_object(node, checks, value, path, old, &mut out);
         }
         out
     }
 
-    fn mistyped(&self, node: &Node, checks: &Checks, value: &Value, path: &str) -> Option<Found> {
+    fn type_error(&self, node: &Node, checks: &Checks, value: &Value, path: &str) -> Option<SchemaError> {
         let wanted = match node.kind {
             _ if node.int_or_string => "integer,string",
             Kind::Any => "",
@@ -202,14 +205,14 @@ impl Walk<'_> {
         };
         let refused = |wanted: &str, found: &str| {
             let said = format!("must be of type {wanted}: {}", quote(found));
-            Some(self.at(Reason::TypeInvalid, path, found, &said))
+            Some(self.error_at(Reason::TypeInvalid, path, found, &said))
         };
         if value.is_null() {
             return if wanted.is_empty() || node.nullable { None } else { refused(wanted, found) };
         }
         let fits = match value {
             Value::Int(_) => wanted.contains("integer") || wanted == "number",
-            Value::Float(f) => wanted == "number" || (wanted.contains("integer") && whole(*f)),
+            Value::Float(f) => wanted == "number" || (wanted.contains("integer") && is_integer(*f)),
             _ => wanted.split(',').any(|wanted| wanted == found),
         };
         if let Some(named) = &checks.format {
@@ -225,7 +228,7 @@ impl Walk<'_> {
         if fits { None } else { refused(wanted, found) }
     }
 
-    fn enumeration(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
+    fn check_enum(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
         let listed = match value {
             Value::Str(text) => checks.enumerated_texts.contains(text),
             _ => checks.enumeration.iter().any(|one| equal(one, value)),
@@ -235,93 +238,98 @@ impl Walk<'_> {
         }
         let shown = |one: &Value| one.as_str().map_or_else(|| one.to_string(), str::to_owned);
         let all: Vec<String> = checks.enumeration.iter().map(shown).collect();
-        let mut found = self.at(Reason::NotSupported, path, value.clone(), &format!("should be one of {all:?}"));
+        let mut found = self.error_at(Reason::NotSupported, path, value.clone(), &format!("should be one of {all:?}"));
         found.error = FieldError::not_supported(found.error.path, value.clone(), &all);
         out.add(found);
     }
 
-    fn text(&self, checks: &Checks, text: &Str, path: &str, out: &mut Outcome) {
+    fn check_string(&self, checks: &Checks, text: &Str, path: &str, out: &mut Outcome) {
         let length = || text.chars().count() as i64;
         if let Some(max) = checks.max_length.filter(|max| length() > *max) {
-            let mut found = self.at(Reason::TooLong, path, text, &format!("should be at most {max} chars long"));
+            let mut found = self.error_at(Reason::TooLong, path, text, &format!("should be at most {max} chars long"));
             found.error = FieldError::too_long(found.error.path, usize::try_from(max).unwrap_or(0));
             out.add(found);
         } else if let Some(min) = checks.min_length.filter(|min| length() < *min) {
-            out.add(self.at(Reason::Invalid, path, text, &format!("should be at least {min} chars long")));
+            out.add(self.error_at(Reason::Invalid, path, text, &format!("should be at least {min} chars long")));
         } else if let Some(pattern) = checks.pattern.as_ref().filter(|pattern| !pattern.is_match(text)) {
-            out.add(self.at(Reason::Invalid, path, text, &format!("should match '{}'", pattern.text())));
+            out.add(self.error_at(Reason::Invalid, path, text, &format!("should match '{}'", pattern.text())));
         }
         out.matches += 1;
         if let Some(format) = &checks.format {
-            if !format.fits(text) {
+            if !format.matches(text) {
                 let said = format!("must be of type {}: {}", format.name, quote(text));
-                out.add(self.at(Reason::TypeInvalid, path, text, &said));
+                out.add(self.error_at(Reason::TypeInvalid, path, text, &said));
             }
             out.matches += 1;
         }
     }
 
-    fn number(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
+    fn check_number(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
         let number = value.as_f64().unwrap_or(0.0);
         // Integers are compared with the whole part of a bound.
         let bound = |bound: f64| match value {
             Value::Int(_) => (bound.trunc(), (bound as i64).to_string()),
-            _ => (bound, shown(bound)),
+            _ => (bound, format_float(bound)),
         };
         if let Some(factor) = checks.multiple_of {
             let (of, text) = bound(factor);
             if of <= 0.0 {
                 let text = format!("factor MultipleOf declared for {path} must be positive: {text}");
-                let mut found = self.at(Reason::Invalid, path, Value::Int(of as i64), "");
+                let mut found = self.error_at(Reason::Invalid, path, Value::Int(of as i64), "");
                 found.error.detail.clone_from(&text);
                 found.text = text;
                 out.add(found);
-            } else if !whole(if of < 1.0 { 1.0 / of * number } else { number / of }) {
-                out.add(self.at(Reason::Invalid, path, value.clone(), &format!("should be a multiple of {text}")));
+            } else if !is_integer(if of < 1.0 { 1.0 / of * number } else { number / of }) {
+                out.add(self.error_at(
+                    Reason::Invalid,
+                    path,
+                    value.clone(),
+                    &format!("should be a multiple of {text}"),
+                ));
             }
         }
         if let Some((min, text)) = checks.minimum.map(bound) {
             if checks.exclusive_minimum && number <= min {
-                out.add(self.at(Reason::Invalid, path, value.clone(), &format!("should be greater than {text}")));
+                out.add(self.error_at(Reason::Invalid, path, value.clone(), &format!("should be greater than {text}")));
             } else if number < min {
                 let said = format!("should be greater than or equal to {text}");
-                out.add(self.at(Reason::Invalid, path, value.clone(), &said));
+                out.add(self.error_at(Reason::Invalid, path, value.clone(), &said));
             }
         }
         if let Some((max, text)) = checks.maximum.map(bound) {
             if checks.exclusive_maximum && number >= max {
-                out.add(self.at(Reason::Invalid, path, value.clone(), &format!("should be less than {text}")));
+                out.add(self.error_at(Reason::Invalid, path, value.clone(), &format!("should be less than {text}")));
             } else if number > max {
                 let said = format!("should be less than or equal to {text}");
-                out.add(self.at(Reason::Invalid, path, value.clone(), &said));
+                out.add(self.error_at(Reason::Invalid, path, value.clone(), &said));
             }
         }
         out.matches += 2;
     }
 
-    fn sizes(&self, size: usize, (min, max): (Option<i64>, Option<i64>), of: &str, path: &str, out: &mut Outcome) {
+    fn check_size(&self, size: usize, (min, max): (Option<i64>, Option<i64>), of: &str, path: &str, out: &mut Outcome) {
         let count = size as i64;
         if let Some(min) = min.filter(|min| count < *min) {
-            out.add(self.at(Reason::Invalid, path, count, &format!("should have at least {min} {of}")));
+            out.add(self.error_at(Reason::Invalid, path, count, &format!("should have at least {min} {of}")));
         }
         if let Some(max) = max.filter(|max| count > *max) {
-            let mut found = self.at(Reason::TooMany, path, count, &format!("should have at most {max} {of}"));
+            let mut found = self.error_at(Reason::TooMany, path, count, &format!("should have at most {max} {of}"));
             found.error = FieldError::too_many(found.error.path, size, usize::try_from(max).unwrap_or(0));
             out.add(found);
         }
     }
 
-    fn object(
+    fn check_object(
         &self,
         node: &Node,
         checks: &Checks,
         value: &Value,
         path: &mut String,
-        old: Option<Old<'_>>,
+        old: Option<OldValue<'_>>,
         out: &mut Outcome,
     ) {
         let Some(map) = value.as_map() else { return };
-        self.sizes(map.len(), (checks.min_properties, checks.max_properties), "properties", path, out);
+        self.check_size(map.len(), (checks.min_properties, checks.max_properties), "properties", path, out);
         let end = path.len();
         for (name, inner) in map {
             if out.is_full() {
@@ -334,13 +342,13 @@ impl Walk<'_> {
                     }
                     below
                 }
-                (None, Additional::Schema(below)) => {
+                (None, AdditionalProperties::Schema(below)) => {
                     path.push('.');
                     below
                 }
-                (None, Additional::Allowed(false)) => {
+                (None, AdditionalProperties::Allowed(false)) => {
                     let text = format!("{path}.{name} in body is a forbidden property");
-                    let mut found = self.at(Reason::Invalid, path, name, "");
+                    let mut found = self.error_at(Reason::Invalid, path, name, "");
                     found.error.detail.clone_from(&text);
                     found.text = text;
                     out.add(found);
@@ -352,24 +360,31 @@ impl Walk<'_> {
             // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
             let typed = end == 0 && matches!(name.as_str(), "kind" | "apiVersion");
             let old = if typed { None } else { old.and_then(|old| old.key(name)) };
-            out.merge(self.ratcheted(below, inner, path, old));
+            out.merge(self.check_ratcheted(below, inner, path, old));
             path.truncate(end);
         }
         for name in checks.required.iter().filter(|name| !map.contains_key(name)) {
             let at = format!("{path}.{name}");
-            let mut found = self.at(Reason::Required, &at, Value::Null, "is required");
+            let mut found = self.error_at(Reason::Required, &at, Value::Null, "is required");
             found.error.value = None;
             out.add(found);
         }
         out.matches += 1;
     }
 
-    fn combinations(&self, checks: &Checks, value: &Value, path: &mut String, old: Option<Old<'_>>, out: &mut Outcome) {
+    fn check_combinators(
+        &self,
+        checks: &Checks,
+        value: &Value,
+        path: &mut String,
+        old: Option<OldValue<'_>>,
+        out: &mut Outcome,
+    ) {
         out.matches += 1;
         if !checks.any_of.is_empty() {
             let (mut best, mut fits) = (Outcome::default(), false);
             for (index, one) in checks.any_of.iter().enumerate() {
-                let outcome = self.value(one, value, path, old);
+                let outcome = self.check_value(one, value, path, old);
                 fits = outcome.errors.is_empty();
                 if fits || index == 0 || outcome.matches > best.matches {
                     best = outcome;
@@ -379,14 +394,14 @@ impl Walk<'_> {
                 }
             }
             if !fits {
-                out.add(self.combined(path, "must validate at least one schema (anyOf)"));
+                out.add(self.combinator_error(path, "must validate at least one schema (anyOf)"));
             }
             out.merge(best);
         }
         if !checks.one_of.is_empty() {
             let (mut best, mut first, mut valid) = (None::<Outcome>, None, 0);
             for one in &checks.one_of {
-                let outcome = self.value(one, value, path, old);
+                let outcome = self.check_value(one, value, path, old);
                 if outcome.errors.is_empty() {
                     valid += 1;
                     best = None;
@@ -400,26 +415,28 @@ impl Walk<'_> {
             } else {
                 let found =
                     if valid == 0 { "Found none valid".into() } else { format!("Found {valid} valid alternatives") };
-                out.add(self.combined(path, &format!("must validate one and only one schema (oneOf). {found}")));
+                out.add(
+                    self.combinator_error(path, &format!("must validate one and only one schema (oneOf). {found}")),
+                );
                 out.merge(best.unwrap_or_default());
             }
         }
         if !checks.all_of.is_empty() {
             let mut valid = 0;
             for one in &checks.all_of {
-                let outcome = self.value(one, value, path, old);
+                let outcome = self.check_value(one, value, path, old);
                 valid += usize::from(outcome.errors.is_empty());
                 out.merge(outcome);
             }
             if valid < checks.all_of.len() {
                 let more = if valid == 0 { ". None validated" } else { "" };
-                out.add(self.combined(path, &format!("must validate all the schemas (allOf){more}")));
+                out.add(self.combinator_error(path, &format!("must validate all the schemas (allOf){more}")));
             }
         }
         if let Some(not) = &checks.not
-            && self.value(not, value, path, old).errors.is_empty()
+            && self.check_value(not, value, path, old).errors.is_empty()
         {
-            out.add(self.combined(path, "must not validate the schema (not)"));
+            out.add(self.combinator_error(path, "must not validate the schema (not)"));
         }
     }
 }
@@ -451,7 +468,7 @@ impl Checks {
 }
 
 /// Whether JSON would write a number without a fraction, apart from rounding (swag's IsFloat64AJSONInteger).
-fn whole(f: f64) -> bool {
+fn is_integer(f: f64) -> bool {
     const MAX: f64 = ((1_u64 << 53) - 1) as f64;
     let off = (f - f.trunc()).abs();
     f.is_finite() && f.abs() <= MAX && (off == 0.0 || (f.trunc() != 0.0 && off / (f.abs() + f.trunc().abs()) < 1e-9))
@@ -466,7 +483,7 @@ fn equal(a: &Value, b: &Value) -> bool {
 }
 
 /// A number as Go's `%v` prints it.
-fn shown(f: f64) -> String {
+fn format_float(f: f64) -> String {
     let exponent = f.abs().log10().floor();
     if f == 0.0 || (-4.0..6.0).contains(&exponent) {
         return f.to_string();

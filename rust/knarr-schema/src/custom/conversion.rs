@@ -5,7 +5,7 @@
 
 use knarr_value::{Map, Str, Value};
 
-use super::{Custom, fit, prune};
+use super::{Custom, prune, prune_to_schema};
 
 impl Custom {
     /// `spec.conversion.webhook` of the definition, if a webhook converts between the versions.
@@ -15,10 +15,10 @@ impl Custom {
 
     /// The version from which the webhook must convert a record with the schema tag `form`; None if no conversion is
     /// needed.
-    pub fn converted_from<'a>(&'a self, form: &'a str) -> Option<&'a str> {
+    pub fn conversion_source<'a>(&'a self, form: &'a str) -> Option<&'a str> {
         self.webhook.as_ref()?;
         let version = form.split('@').next().filter(|version| !version.is_empty());
-        version.or(Some(&self.stored().name)).filter(|version| *version != self.own.name)
+        version.or(Some(&self.storage_version().name)).filter(|version| *version != self.own.name)
     }
 
     /// Whether the kind has this version, served or not.
@@ -28,20 +28,20 @@ impl Custom {
 
     /// The version that objects are stored in.
     pub fn stored_version(&self) -> &Str {
-        &self.stored().name
+        &self.storage_version().name
     }
 
     /// The tag of this version's current schema.
-    pub fn own_form(&self) -> &Str {
-        &self.own.form
+    pub fn own_schema_tag(&self) -> &Str {
+        &self.own.tag
     }
 
     /// Prunes and defaults a record with the current schema of the version that it was written in.
-    pub fn as_written(&self, form: &str, fields: Map) -> Map {
-        let then = self.written(form);
+    pub fn read_in_written_version(&self, form: &str, fields: Map) -> Map {
+        let then = self.version_of_tag(form);
         let mut value = Value::Map(fields);
-        fit(&mut value, &then.root, &mut Vec::new());
-        prune::fill(&mut value, &then.root);
+        prune_to_schema(&mut value, &then.root, &mut Vec::new());
+        prune::apply_defaults(&mut value, &then.root);
         match value {
             Value::Map(fields) => fields,
             _ => Map::new(),
@@ -49,18 +49,18 @@ impl Custom {
     }
 
     /// Prunes an object from the webhook to the schema of `version`.
-    pub fn accept(&self, version: &str, mut value: Value) -> Value {
+    pub fn prune_converted(&self, version: &str, mut value: Value) -> Value {
         if let Some(version) = self.versions.iter().find(|one| one.name == version) {
-            fit(&mut value, &version.root, &mut Vec::new());
+            prune_to_schema(&mut value, &version.root, &mut Vec::new());
         }
         prune::sort(&mut value);
         value
     }
 
     /// Prunes and defaults an object from the webhook for the storage version, so that reads need no further work.
-    pub fn accept_stored(&self, value: Value) -> Value {
-        let mut value = self.accept(&self.stored().name, value);
-        prune::fill(&mut value, &self.stored().root);
+    pub fn prepare_converted_for_storage(&self, value: Value) -> Value {
+        let mut value = self.prune_converted(&self.storage_version().name, value);
+        prune::apply_defaults(&mut value, &self.storage_version().root);
         prune::sort(&mut value);
         value
     }

@@ -20,29 +20,29 @@ type Check = (&'static str, fn(&str) -> bool);
 
 const CHECKS: &[Check] = &[
     ("bsonobjectid", |text| text.len() == 24 && text.bytes().all(|b| b.is_ascii_hexdigit())),
-    ("uri", uri),
-    ("email", email),
-    ("hostname", hostname),
+    ("uri", is_uri),
+    ("email", is_email),
+    ("hostname", is_hostname),
     ("ipv4", |text| text.contains('.') && parse_ip_sloppy(text).is_some()),
     ("ipv6", |text| text.contains(':') && text.parse::<std::net::IpAddr>().is_ok()),
-    ("cidr", cidr),
-    ("mac", mac),
+    ("cidr", is_cidr),
+    ("mac", is_mac),
     ("uuid", |text| UUID.is_match(text)),
     ("uuid3", |text| UUID3.is_match(text)),
     ("uuid4", |text| UUID4.is_match(text)),
     ("uuid5", |text| UUID5.is_match(text)),
-    ("isbn", |text| isbn10(text) || isbn13(text)),
-    ("isbn10", isbn10),
-    ("isbn13", isbn13),
-    ("creditcard", credit_card),
+    ("isbn", |text| is_isbn10(text) || is_isbn13(text)),
+    ("isbn10", is_isbn10),
+    ("isbn13", is_isbn13),
+    ("creditcard", is_credit_card),
     ("ssn", |text| text.len() == 11 && SSN.is_match(text)),
     ("hexcolor", |text| HEX_COLOR.is_match(text)),
     ("rgbcolor", |text| RGB_COLOR.is_match(text)),
     ("byte", |text| BASE64.is_match(text)),
     ("password", |_| true),
-    ("date", date),
-    ("duration", duration),
-    ("datetime", date_time),
+    ("date", is_date),
+    ("duration", is_duration),
+    ("datetime", is_date_time),
 ];
 
 impl Format {
@@ -53,7 +53,7 @@ impl Format {
         Some(Self { name: name.to_owned(), check: *check })
     }
 
-    pub fn fits(&self, text: &str) -> bool {
+    pub fn matches(&self, text: &str) -> bool {
         (self.check)(text)
     }
 }
@@ -81,32 +81,32 @@ patterns! {
 
 /// Whether Go's `url.ParseRequestURI` accepts the text: it is absolute, has no control characters, no spaces in the
 /// host, and well-formed escapes in the path.
-fn uri(text: &str) -> bool {
+fn is_uri(text: &str) -> bool {
     let rest = match SCHEME.is_match(text) {
         true => text.split_once(':').map_or("", |(_, rest)| rest),
-        false if text.starts_with('/') => return escapes(text) && !text.chars().any(char::is_control),
+        false if text.starts_with('/') => return has_valid_escapes(text) && !text.chars().any(char::is_control),
         false => return false,
     };
     if text.chars().any(char::is_control) {
         return false;
     }
-    let Some(after) = rest.strip_prefix("//") else { return escapes(rest) };
+    let Some(after) = rest.strip_prefix("//") else { return has_valid_escapes(rest) };
     let (authority, path) = after.split_at(after.find(['/', '?']).unwrap_or(after.len()));
     let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
     let port = if host.starts_with('[') { host.split_once(']').map_or("x", |(_, rest)| rest) } else { host };
     let port = port.rsplit_once(':').map_or("", |(_, port)| port);
     !host.contains([' ', '<', '>', '"', '\\', '^', '`', '{', '}', '|'])
         && port.bytes().all(|b| b.is_ascii_digit())
-        && escapes(path.split('?').next().unwrap_or(""))
+        && has_valid_escapes(path.split('?').next().unwrap_or(""))
 }
 
 /// Whether each percent sign is followed by two hexadecimal digits.
-fn escapes(text: &str) -> bool {
+fn has_valid_escapes(text: &str) -> bool {
     text.split('%').skip(1).all(|rest| rest.len() > 1 && rest.bytes().take(2).all(|b| b.is_ascii_hexdigit()))
 }
 
 /// `a@b`, or `Name <a@b>`.
-fn email(text: &str) -> bool {
+fn is_email(text: &str) -> bool {
     let text = text.trim();
     let address = match text.strip_suffix('>') {
         Some(rest) => rest.rsplit_once('<').map_or("", |(_, address)| address),
@@ -122,11 +122,11 @@ fn email(text: &str) -> bool {
     })
 }
 
-fn hostname(text: &str) -> bool {
+fn is_hostname(text: &str) -> bool {
     HOSTNAME.is_match(text) && text.len() <= 255 && text.split('.').all(|label| label.len() <= 63)
 }
 
-fn cidr(text: &str) -> bool {
+fn is_cidr(text: &str) -> bool {
     let Some((address, length)) = text.split_once('/') else { return false };
     let Some(address) = parse_ip_sloppy(address) else { return false };
     let max = if address.is_ipv4() { 32 } else { 128 };
@@ -134,7 +134,7 @@ fn cidr(text: &str) -> bool {
 }
 
 /// 6, 8 or 20 bytes, separated by colons or dashes, or in groups of four digits by points.
-fn mac(text: &str) -> bool {
+fn is_mac(text: &str) -> bool {
     let groups = |separator: char, digits: usize, counts: [usize; 3]| {
         let parts: Vec<&str> = text.split(separator).collect();
         let hexadecimal = |part: &&str| part.len() == digits && part.bytes().all(|b| b.is_ascii_hexdigit());
@@ -147,19 +147,19 @@ fn digits(text: &str, keep: impl Fn(char) -> bool) -> String {
     text.chars().filter(|c| keep(*c)).collect()
 }
 
-fn isbn10(text: &str) -> bool {
+fn is_isbn10(text: &str) -> bool {
     let plain = digits(text, |c| !(c == '-' || c.is_ascii_whitespace()));
     let value = |(at, c): (usize, char)| (at as u32 + 1) * c.to_digit(10).unwrap_or(10);
     ISBN10.is_match(&plain) && plain.chars().enumerate().map(value).sum::<u32>().is_multiple_of(11)
 }
 
-fn isbn13(text: &str) -> bool {
+fn is_isbn13(text: &str) -> bool {
     let plain = digits(text, |c| !(c == '-' || c.is_ascii_whitespace()));
     let value = |(at, c): (usize, char)| if at % 2 == 0 { 1 } else { 3 } * c.to_digit(10).unwrap_or(0);
     ISBN13.is_match(&plain) && plain.chars().enumerate().map(value).sum::<u32>().is_multiple_of(10)
 }
 
-fn credit_card(text: &str) -> bool {
+fn is_credit_card(text: &str) -> bool {
     let plain = digits(text, |c| c.is_ascii_digit());
     let value = |(at, c): (usize, char)| {
         let digit = c.to_digit(10).unwrap_or(0);
@@ -168,25 +168,25 @@ fn credit_card(text: &str) -> bool {
     CARD.is_match(&plain) && plain.chars().rev().enumerate().map(value).sum::<u32>().is_multiple_of(10)
 }
 
-fn date(text: &str) -> bool {
+fn is_date(text: &str) -> bool {
     text.len() == 10 && Timestamp::parse(&format!("{text}T00:00:00Z")).is_ok()
 }
 
-fn date_time(text: &str) -> bool {
+fn is_date_time(text: &str) -> bool {
     let text = text.to_lowercase();
     let mut parts = text.split('t');
     let (Some(day), Some(time)) = (parts.next(), parts.next()) else { return false };
     let within = |at: usize, max: &str| time.get(at..at + 2).is_some_and(|part| part <= max);
-    date(day) && TIME.is_match(time) && within(0, "23") && within(3, "59") && within(6, "59")
+    is_date(day) && TIME.is_match(time) && within(0, "23") && within(3, "59") && within(6, "59")
 }
 
 /// `1h30m`, or numbers with the names of units: `3 days`.
-fn duration(text: &str) -> bool {
+fn is_duration(text: &str) -> bool {
     const UNITS: [&str; 21] = [
         "ns", "nano", "us", "µs", "micro", "ms", "milli", "s", "sec", "m", "min", "h", "hr", "hour", "d", "day", "w",
         "wk", "week", "\u{3bc}s", "",
     ];
-    const LONG: [&str; 8] = ["nano", "micro", "milli", "sec", "min", "hour", "day", "week"];
+    const LONG_UNITS: [&str; 8] = ["nano", "micro", "milli", "sec", "min", "hour", "day", "week"];
     if matches!(text.trim_start_matches(['+', '-']), "0") {
         return true;
     }
@@ -196,7 +196,8 @@ fn duration(text: &str) -> bool {
         rest = rest[at..].trim_start_matches(|c: char| c.is_ascii_digit() || c == '.').trim_start();
         let end = rest.find(|c: char| !(c.is_ascii_alphabetic() || c == 'µ' || c == '\u{3bc}')).unwrap_or(rest.len());
         let unit = rest[..end].to_lowercase();
-        found |= !unit.is_empty() && (UNITS.contains(&unit.as_str()) || LONG.iter().any(|long| unit.starts_with(long)));
+        found |= !unit.is_empty()
+            && (UNITS.contains(&unit.as_str()) || LONG_UNITS.iter().any(|long| unit.starts_with(long)));
         rest = &rest[end..];
     }
     found
@@ -231,8 +232,8 @@ mod tests {
         ];
         for (name, good, bad) in cases {
             let format = Format::find(name).expect("known");
-            good.iter().for_each(|text| assert!(format.fits(text), "{name}: {text}"));
-            bad.iter().for_each(|text| assert!(!format.fits(text), "{name}: {text}"));
+            good.iter().for_each(|text| assert!(format.matches(text), "{name}: {text}"));
+            bad.iter().for_each(|text| assert!(!format.matches(text), "{name}: {text}"));
         }
         assert!(Format::find("int32").is_none() && Format::find("").is_none());
     }

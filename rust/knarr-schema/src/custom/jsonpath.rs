@@ -53,21 +53,25 @@ pub enum Error<'v> {
 
 impl JsonPath {
     /// Parses a template. Errors have kubectl's text.
-    pub fn template(mut text: &str) -> Result<Self, String> {
+    pub fn parse_template(mut text: &str) -> Result<Self, String> {
         let mut paths = Vec::new();
         while !text.is_empty() {
             let mut parser = Parser { rest: text, depth: 0 };
             let is_path = parser.take("{");
-            paths.push(if is_path { parser.path()? } else { vec![Step::Constant(parser.until(|c| c == '{').into())] });
+            paths.push(if is_path {
+                parser.parse_path()?
+            } else {
+                vec![Step::Constant(parser.take_until(|c| c == '{').into())]
+            });
             text = parser.rest;
         }
-        let (blocks, has_stray_end) = nest(&mut paths.into_iter(), 0)?;
+        let (blocks, has_stray_end) = nest_blocks(&mut paths.into_iter(), 0)?;
         Ok(Self { blocks, has_stray_end })
     }
 
     /// Parses a path without braces. Returns None if it is invalid.
     pub fn parse(path: &str) -> Option<Self> {
-        Self::template(&format!("{{{path}}}")).ok()
+        Self::parse_template(&format!("{{{path}}}")).ok()
     }
 
     /// Returns the first match, or None if there is none, the search fails, or it exceeds [`VISITS_MAX`].
@@ -82,27 +86,27 @@ impl JsonPath {
 
     fn run<'v>(&'v self, value: &'v Value, mut search: Search) -> Result<Vec<Values<'v>>, Error<'v>> {
         let mut found = Vec::new();
-        search.blocks(&self.blocks, value, &mut found)?;
+        search.eval_blocks(&self.blocks, value, &mut found)?;
         if self.has_stray_end { fail("not in range, nothing to end") } else { Ok(found) }
     }
 }
 
 /// The blocks up to an `{end}`, and whether there was one.
-fn nest(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
+fn nest_blocks(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
     let mut blocks = Vec::new();
     while let Some(mut path) = paths.next() {
         let [end, range] = ["end", "range"].map(|word| Step::Word(word.into()));
         if path.contains(&end) {
             return Ok((blocks, true));
         }
-        let body = if path.contains(&range) { Some(nest(paths, deeper(depth)?)?.0) } else { None };
+        let body = if path.contains(&range) { Some(nest_blocks(paths, increase_depth(depth)?)?.0) } else { None };
         path.retain(|step| *step != range);
         blocks.push(Block(path, body));
     }
     Ok((blocks, false))
 }
 
-fn deeper(depth: usize) -> Result<usize, String> {
+fn increase_depth(depth: usize) -> Result<usize, String> {
     if depth < DEPTH_MAX { Ok(depth + 1) } else { Err(format!("more than {DEPTH_MAX} nested ranges or filters")) }
 }
 
@@ -116,17 +120,22 @@ struct Search {
 }
 
 impl Search {
-    fn visit<'v>(&mut self, count: usize) -> Result<(), Error<'v>> {
+    fn count_visits<'v>(&mut self, count: usize) -> Result<(), Error<'v>> {
         let Some(left) = self.visits_left.checked_sub(count) else { return fail("too many values") };
         self.visits_left = left;
         Ok(())
     }
 
-    fn blocks<'v>(&mut self, all: &'v [Block], value: &'v Value, found: &mut Vec<Values<'v>>) -> Result<(), Error<'v>> {
+    fn eval_blocks<'v>(
+        &mut self,
+        all: &'v [Block],
+        value: &'v Value,
+        found: &mut Vec<Values<'v>>,
+    ) -> Result<(), Error<'v>> {
         for Block(path, body) in all {
             let values = self.walk(path, vec![value])?;
             match body {
-                Some(body) => values.into_iter().try_for_each(|value| self.blocks(body, value, found))?,
+                Some(body) => values.into_iter().try_for_each(|value| self.eval_blocks(body, value, found))?,
                 None => found.push(values),
             }
         }
@@ -134,7 +143,7 @@ impl Search {
     }
 
     fn walk<'v>(&mut self, path: &'v [Step], values: Values<'v>) -> Result<Values<'v>, Error<'v>> {
-        self.visit(1 + path.len() + values.len())?;
+        self.count_visits(1 + path.len() + values.len())?;
         path.iter().try_fold(values, |values, step| self.step(step, &values))
     }
 
@@ -166,7 +175,7 @@ impl Search {
             (Step::Wildcard, _) => found.extend(children(value)),
             (Step::Descent, _) => {
                 let children = children(value);
-                self.visit(children.len())?;
+                self.count_visits(children.len())?;
                 found.extend((!children.is_empty()).then_some(value));
                 return children.into_iter().try_for_each(|child| self.add_matches(step, child, found));
             }
@@ -183,14 +192,14 @@ impl Search {
             (_, Value::Null) => {}
             _ => return Err(Error::CannotSlice(value)),
         }
-        self.visit(found.len() - before)
+        self.count_visits(found.len() - before)
     }
 
     fn accepts<'v>(&mut self, item: &'v Value, left: &'v Path, sign: &str, right: &'v Path) -> Result<bool, Error<'v>> {
         if sign.is_empty() {
             // In Go, a failed step returns its input, so the test passes unless a field is missing.
             return match self.walk(left, vec![item]) {
-                Err(Error::Other(_)) => self.visit(1).map(|()| false),
+                Err(Error::Other(_)) => self.count_visits(1).map(|()| false),
                 found => Ok(found.map_or(true, |found| !found.is_empty())),
             };
         }
@@ -258,38 +267,38 @@ impl<'t> Parser<'t> {
         self.rest.strip_prefix(prefix).map(|rest| self.rest = rest).is_some()
     }
 
-    fn until(&mut self, is_end: impl FnMut(char) -> bool) -> &'t str {
+    fn take_until(&mut self, is_end: impl FnMut(char) -> bool) -> &'t str {
         let taken;
         (taken, self.rest) = self.rest.split_at(self.rest.find(is_end).unwrap_or(self.rest.len()));
         taken
     }
 
-    fn inner(&self, path: &str) -> Result<Path, String> {
-        Parser { rest: &format!("{path}}}"), depth: deeper(self.depth)? }.path()
+    fn parse_nested(&self, path: &str) -> Result<Path, String> {
+        Parser { rest: &format!("{path}}}"), depth: increase_depth(self.depth)? }.parse_path()
     }
 
     /// Parses a path, including its closing brace.
-    fn path(&mut self) -> Result<Path, String> {
+    fn parse_path(&mut self) -> Result<Path, String> {
         let mut steps = Vec::new();
         let begins_word = |c: char| c == '_' || c.is_alphanumeric();
         while !self.take("}") {
             match self.rest.chars().next() {
                 None | Some('\r' | '\n') => return Err("unclosed action".into()),
                 Some(' ' | '@' | '$') => self.rest = &self.rest[1..],
-                _ if self.take("[?(") => steps.push(self.filter()?),
-                _ if self.take("[") => steps.extend(self.brackets()?),
+                _ if self.take("[?(") => steps.push(self.parse_filter()?),
+                _ if self.take("[") => steps.extend(self.parse_brackets()?),
                 _ if self.take("..") => {
                     if steps.last() == Some(&Step::Descent) {
                         return Err("invalid multiple recursive descent".into());
                     }
                     steps.push(Step::Descent);
-                    steps.extend(self.rest.starts_with(begins_word).then(|| self.field()));
+                    steps.extend(self.rest.starts_with(begins_word).then(|| self.parse_field()));
                 }
-                _ if self.take(".") => steps.push(self.field()),
-                Some(quote @ ('"' | '\'')) => steps.push(Step::Constant(self.quoted(quote)?.into())),
-                Some('+' | '-' | '0'..='9') => steps.push(Step::Constant(self.number()?)),
+                _ if self.take(".") => steps.push(self.parse_field()),
+                Some(quote @ ('"' | '\'')) => steps.push(Step::Constant(self.parse_quoted(quote)?.into())),
+                Some('+' | '-' | '0'..='9') => steps.push(Step::Constant(self.parse_number()?)),
                 Some(c) if begins_word(c) => {
-                    let word = self.word();
+                    let word = self.take_word();
                     steps.push(
                         word.parse().map_or_else(|_| Step::Word(word.into()), |b| Step::Constant(Value::Bool(b))),
                     );
@@ -300,30 +309,30 @@ impl<'t> Parser<'t> {
         Ok(steps)
     }
 
-    fn word(&mut self) -> &'t str {
+    fn take_word(&mut self) -> &'t str {
         let mut is_escaped = false;
-        self.until(|c| {
+        self.take_until(|c| {
             let is_end = !is_escaped && " \t\r\n.,[]$@{}".contains(c);
             is_escaped = !is_escaped && c == '\\';
             is_end
         })
     }
 
-    fn field(&mut self) -> Step {
-        let name = self.word();
+    fn parse_field(&mut self) -> Step {
+        let name = self.take_word();
         if name == "*" { Step::Wildcard } else { Step::Field(name.replace('\\', "")) }
     }
 
-    fn number(&mut self) -> Result<Value, String> {
+    fn parse_number(&mut self) -> Result<Value, String> {
         let mut is_first = true;
-        let text = self.until(|c| !std::mem::take(&mut is_first) && c != '.' && !c.is_ascii_digit());
+        let text = self.take_until(|c| !std::mem::take(&mut is_first) && c != '.' && !c.is_ascii_digit());
         let number = text.parse().map(Value::Int).or_else(|_| text.parse().map(Value::Float));
         number.map_err(|_| format!("cannot parse number {text}"))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<String, String> {
+    fn parse_quoted(&mut self, quote: char) -> Result<String, String> {
         let (whole, mut before) = (self.rest, '\\');
-        let length = self.until(|c| (std::mem::replace(&mut before, c) != '\\' && c == quote) || c == '\n').len();
+        let length = self.take_until(|c| (std::mem::replace(&mut before, c) != '\\' && c == quote) || c == '\n').len();
         if !self.take(&quote.to_string()) {
             return Err("unterminated quoted string".into());
         }
@@ -331,18 +340,18 @@ impl<'t> Parser<'t> {
         unquote(text).ok_or_else(|| format!("unquote string {text} error invalid syntax"))
     }
 
-    fn brackets(&mut self) -> Result<Path, String> {
-        let text = self.until(|c| c == ']' || c == '\n');
+    fn parse_brackets(&mut self) -> Result<Path, String> {
+        let text = self.take_until(|c| c == ']' || c == '\n');
         if !self.take("]") {
             return Err("unterminated array".into());
         }
         if text.contains(',') {
-            let paths = text.split(',').map(|part| self.inner(&format!("[{}]", part.trim_matches(' '))));
+            let paths = text.split(',').map(|part| self.parse_nested(&format!("[{}]", part.trim_matches(' '))));
             return Ok(vec![Step::Union(paths.collect::<Result<_, _>>()?)]);
         }
         if let Some(key) = text.strip_prefix('\'').and_then(|key| key.strip_suffix('\'')).filter(|k| !k.contains('\''))
         {
-            return self.inner(&format!(".{key}"));
+            return self.parse_nested(&format!(".{key}"));
         }
         let parts: Vec<&str> = if text == "*" { ":" } else { text }.split(':').collect();
         let is_number = |part: &&str| part.strip_prefix('-').unwrap_or(part).bytes().all(|c| c.is_ascii_digit());
@@ -357,9 +366,9 @@ impl<'t> Parser<'t> {
     }
 
     /// Parses a filter. It ends at the first `)` outside the first pair of quotes.
-    fn filter(&mut self) -> Result<Step, String> {
+    fn parse_filter(&mut self) -> Result<Step, String> {
         let (mut quote, mut is_closed, mut before) = (None, false, '(');
-        let text = self.until(|c| {
+        let text = self.take_until(|c| {
             is_closed |= std::mem::replace(&mut before, c) != '\\' && quote == Some(c);
             quote = quote.or(matches!(c, '"' | '\'').then_some(c));
             c == '\n' || (c == ')' && quote.is_some() == is_closed)
@@ -371,11 +380,11 @@ impl<'t> Parser<'t> {
             return Err("unclosed array expect ]".into());
         }
         let (mut parts, is_operator) = (Parser { rest: text, depth: 0 }, |c| "!<>=".contains(c));
-        let (left, operator) = (parts.until(is_operator), parts.until(|c| !is_operator(c)));
+        let (left, operator) = (parts.take_until(is_operator), parts.take_until(|c| !is_operator(c)));
         if left.is_empty() || parts.rest.is_empty() {
-            return Ok(Step::Filter(self.inner(text)?, String::new(), Vec::new()));
+            return Ok(Step::Filter(self.parse_nested(text)?, String::new(), Vec::new()));
         }
-        Ok(Step::Filter(self.inner(left)?, operator.into(), self.inner(parts.rest)?))
+        Ok(Step::Filter(self.parse_nested(left)?, operator.into(), self.parse_nested(parts.rest)?))
     }
 }
 
@@ -438,7 +447,7 @@ mod tests {
 
     #[test]
     fn nested_ranges_are_limited() {
-        let nested = |depth: usize| JsonPath::template(&"{range .a}".repeat(depth));
+        let nested = |depth: usize| JsonPath::parse_template(&"{range .a}".repeat(depth));
         assert!(nested(DEPTH_MAX).is_ok());
         assert_eq!(nested(100_000).unwrap_err(), "more than 16 nested ranges or filters");
     }

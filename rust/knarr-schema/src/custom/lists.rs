@@ -12,13 +12,13 @@ use crate::rules::meta::{Finalizers, Meta};
 use crate::rules::scope::{Frame, NoGroups, Scope};
 
 /// Reports duplicates in all lists of type `set` or `map`.
-pub fn unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     match value {
         Value::Map(map) => {
             for (name, inner) in map {
                 match (node.property(name), node.child(name)) {
-                    (Some(below), _) => unique(inner, below, &path.field(name), errors),
-                    (None, Child::Known(below)) => unique(inner, below, &path.key(name), errors),
+                    (Some(below), _) => validate_unique(inner, below, &path.field(name), errors),
+                    (None, Child::Known(below)) => validate_unique(inner, below, &path.key(name), errors),
                     _ => {}
                 }
             }
@@ -26,7 +26,7 @@ pub fn unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<Fiel
         Value::List(items) => {
             match &node.list {
                 List::Atomic => {}
-                List::Set => duplicates(items, path, errors),
+                List::Set => report_duplicates(items, path, errors),
                 List::Map(keys) => {
                     if let Some((index, item)) =
                         items.iter().enumerate().find(|(_, item)| !item.is_null() && item.as_map().is_none())
@@ -34,13 +34,17 @@ pub fn unique(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<Fiel
                         let detail = "must be an object for an array of list-type map";
                         errors.push(FieldError::invalid(path.index(index).text(), item.clone(), detail));
                     } else {
-                        duplicates(&items.iter().map(|item| key_of(item, keys)).collect::<Vec<_>>(), path, errors);
+                        report_duplicates(
+                            &items.iter().map(|item| key_of(item, keys)).collect::<Vec<_>>(),
+                            path,
+                            errors,
+                        );
                     }
                 }
             }
             if let Some(below) = &node.items {
                 for (index, item) in items.iter().enumerate() {
-                    unique(item, below, &path.index(index), errors);
+                    validate_unique(item, below, &path.index(index), errors);
                 }
             }
         }
@@ -54,7 +58,7 @@ fn key_of(item: &Value, keys: &[Str]) -> Value {
 }
 
 /// Reports the second occurrence of each item.
-fn duplicates(items: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn report_duplicates(items: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut seen: std::collections::BTreeMap<String, usize> = std::collections::BTreeMap::new();
     for (index, item) in items.iter().enumerate() {
         let times = seen.entry(item.to_string()).or_default();
@@ -66,8 +70,8 @@ fn duplicates(items: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
 }
 
 /// The errors of embedded objects. The root is validated elsewhere.
-pub fn embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
-    if !node.embeds {
+pub fn validate_embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    if !node.has_embedded {
         return;
     }
     match value {
@@ -75,14 +79,14 @@ pub fn embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<Fi
             for (name, inner) in map {
                 if let Child::Known(below) = node.child(name) {
                     let here = if node.property(name).is_some() { path.field(name) } else { path.key(name) };
-                    one(inner, below, &here, errors);
+                    validate_subtree(inner, below, &here, errors);
                 }
             }
         }
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
                 if let Some(below) = &node.items {
-                    one(item, below, &path.index(index), errors);
+                    validate_subtree(item, below, &path.index(index), errors);
                 }
             }
         }
@@ -91,14 +95,14 @@ pub fn embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<Fi
 }
 
 /// Validates a value if it is an embedded object, then its descendants.
-pub fn one(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_subtree(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let (true, Value::Map(object)) = (node.embedded, value) {
-        typical(object, path, errors);
+        validate_resource_fields(object, path, errors);
     }
-    embedded(value, node, path, errors);
+    validate_embedded(value, node, path, errors);
 }
 
-fn typical(object: &Map, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_resource_fields(object: &Map, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if let Some(metadata) = object.get("metadata") {
         check_metadata(metadata.clone(), &path.field("metadata"), errors);
     }

@@ -10,9 +10,9 @@
 //!
 //! Start reading at [`Custom`], then [`node`].
 
+pub mod cel_types;
 pub mod check;
 pub mod conversion;
-pub mod declared;
 mod formats;
 pub mod jsonpath;
 pub mod lists;
@@ -28,8 +28,8 @@ use std::sync::Arc;
 use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Map, Str, Value};
 
-use crate::decode::{DecodeError, Decoded};
-use crate::doc::{CustomDoc, constant};
+use crate::decode::{DecodeError, DecodedObject};
+use crate::doc::{CustomDoc, to_value};
 use crate::error::{CompileError, FieldError};
 use crate::path::Path;
 use crate::subresource::Subresource;
@@ -45,7 +45,7 @@ const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 pub struct Version {
     name: Str,
     /// The tag of records written with this schema: the version, `@`, and a hash of the schema.
-    form: Str,
+    tag: Str,
     root: Node,
     rules: Option<Rules>,
     /// Creating an object drops its status, and the status has a default.
@@ -80,7 +80,7 @@ impl Custom {
         types: &TypeTable,
         (status, scale): (bool, Option<[&str; 3]>),
     ) -> Result<Self, CompileError> {
-        let schema = constant(&doc.schema);
+        let schema = to_value(&doc.schema);
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
         let (root, rules) = (Node::build(&schema, true), Rules::build(&schema));
         let defaults_status = status && root.property("status").is_some_and(|status| status.default.is_some());
@@ -89,7 +89,7 @@ impl Custom {
         let own = Arc::new(Version {
             defaults_status,
             name: Str::from(version),
-            form: Str::from(format!("{version}@{:x}{suffix}", digest(&schema, 0xcbf2_9ce4_8422_2325))),
+            tag: Str::from(format!("{version}@{:x}{suffix}", digest(&schema, 0xcbf2_9ce4_8422_2325))),
             expensive: rules.is_some() || root.is_expensive(),
             root,
             rules,
@@ -101,7 +101,7 @@ impl Custom {
             stored: 0,
             is_storage: doc.stored,
             is_served: doc.served,
-            webhook: doc.webhook.as_ref().map(constant),
+            webhook: doc.webhook.as_ref().map(to_value),
             meta,
             status,
             scale: scale.map(|paths| paths.map(split)),
@@ -127,35 +127,35 @@ impl Custom {
 
     /// Whether even a small object can take long to write.
     pub fn is_expensive(&self) -> bool {
-        self.own.expensive || self.stored().expensive
+        self.own.expensive || self.storage_version().expensive
     }
 
     pub fn meta(&self) -> TypeId {
         self.meta
     }
 
-    fn stored(&self) -> &Arc<Version> {
+    fn storage_version(&self) -> &Arc<Version> {
         &self.versions[self.stored]
     }
 
     /// Whether objects are stored in this version.
     pub fn is_stored(&self) -> bool {
-        Arc::ptr_eq(&self.own, self.stored())
+        Arc::ptr_eq(&self.own, self.storage_version())
     }
 
     /// The schema tag of new records.
-    pub fn form(&self) -> &Str {
-        &self.stored().form
+    pub fn schema_tag(&self) -> &Str {
+        &self.storage_version().tag
     }
 
     /// Whether a record with the schema tag `form` can be served in this version unchanged.
-    pub fn stands_in(&self, form: &str) -> bool {
-        form == self.own.form || (form.is_empty() && self.is_stored() && !self.own.defaults_status)
+    pub fn can_serve_unchanged(&self, form: &str) -> bool {
+        form == self.own.tag || (form.is_empty() && self.is_stored() && !self.own.defaults_status)
     }
 
     /// Decodes the metadata of a body and prunes the rest. Only type errors in metadata fail here; validation finds the
     /// others.
-    pub fn decode(&self, types: &TypeTable, kind: &str, value: Value) -> Result<Decoded, DecodeError> {
+    pub fn decode(&self, types: &TypeTable, kind: &str, value: Value) -> Result<DecodedObject, DecodeError> {
         let Value::Map(mut map) = value else {
             return crate::decode::decode(types, types.id(TYPE).unwrap_or(self.meta), kind, value);
         };
@@ -169,23 +169,23 @@ impl Custom {
         }
         let mut unknown = Vec::new();
         if let Some(metadata) = map.get_mut("metadata") {
-            *metadata = prune::metadata_of(types, self.meta, metadata.take(), "metadata", &mut unknown)?;
+            *metadata = prune::decode_metadata(types, self.meta, metadata.take(), "metadata", &mut unknown)?;
         }
         let mut value = Value::Map(map);
         let mut pruned = Vec::new();
-        fit(&mut value, &self.own.root, &mut pruned);
-        if node::growth(&value, &self.own.root) > node::DEFAULT_BYTES_MAX {
+        prune_to_schema(&mut value, &self.own.root, &mut pruned);
+        if node::default_growth_bytes(&value, &self.own.root) > node::DEFAULT_BYTES_MAX {
             let max = node::DEFAULT_BYTES_MAX;
             return Err(DecodeError::plain(format!("the schema's defaults would add more than {max} bytes")));
         }
         pruned.sort();
         unknown.append(&mut pruned);
-        prune::embedded(types, self.meta, &mut value, &self.own.root, &Path::ROOT, &mut unknown)?;
-        Ok(Decoded { value, unknown: unknown.iter().map(|path| prune::unknown_field(path)).collect() })
+        prune::decode_embedded(types, self.meta, &mut value, &self.own.root, &Path::ROOT, &mut unknown)?;
+        Ok(DecodedObject { value, unknown: unknown.iter().map(|path| prune::unknown_field(path)).collect() })
     }
 
     pub fn default(&self, value: &mut Value) {
-        prune::fill(value, &self.own.root);
+        prune::apply_defaults(value, &self.own.root);
     }
 
     /// Sets the default of a new object's status. Kubernetes does so on each read, hence after validation.
@@ -198,12 +198,12 @@ impl Custom {
 
     /// Converts the fields of a record with the schema tag `form` to this version.
     pub fn read(&self, form: &str, fields: Map) -> Map {
-        if self.stands_in(form) {
+        if self.can_serve_unchanged(form) {
             return fields;
         }
-        let mut value = Value::Map(self.as_written(form, fields));
-        if !Arc::ptr_eq(self.written(form), &self.own) {
-            fit(&mut value, &self.own.root, &mut Vec::new());
+        let mut value = Value::Map(self.read_in_written_version(form, fields));
+        if !Arc::ptr_eq(self.version_of_tag(form), &self.own) {
+            prune_to_schema(&mut value, &self.own.root, &mut Vec::new());
         }
         prune::sort(&mut value);
         match value {
@@ -213,9 +213,9 @@ impl Custom {
     }
 
     /// The version that a record was written in.
-    fn written(&self, form: &str) -> &Arc<Version> {
+    fn version_of_tag(&self, form: &str) -> &Arc<Version> {
         let name = form.split('@').next().unwrap_or("");
-        self.versions.iter().find(|one| one.name == name).unwrap_or_else(|| self.stored())
+        self.versions.iter().find(|one| one.name == name).unwrap_or_else(|| self.storage_version())
     }
 
     /// Converts an object to the storage version.
@@ -224,8 +224,8 @@ impl Custom {
             return Cow::Borrowed(value);
         }
         let mut value = value.clone();
-        fit(&mut value, &self.stored().root, &mut Vec::new());
-        prune::fill(&mut value, &self.stored().root);
+        prune_to_schema(&mut value, &self.storage_version().root, &mut Vec::new());
+        prune::apply_defaults(&mut value, &self.storage_version().root);
         Cow::Owned(value)
     }
 
@@ -246,11 +246,11 @@ impl Custom {
         };
         self.validate_scale(value, status, &mut errors);
         if !status {
-            lists::embedded(value, root, &Path::ROOT, &mut errors);
+            lists::validate_embedded(value, root, &Path::ROOT, &mut errors);
         }
         let duplicates = |value: &Value| {
             let mut found = Vec::new();
-            lists::unique(value, root, &Path::ROOT, &mut found);
+            lists::validate_unique(value, root, &Path::ROOT, &mut found);
             found
         };
         let found = duplicates(value);
@@ -280,11 +280,11 @@ impl Custom {
                     errors.push(FieldError::invalid(shown(path), *count, detail));
                 }
                 Some(Value::Int(_)) => {}
-                Some(other) => errors.push(FieldError::invalid(shown(path), 0, accessor(path, other, "int64"))),
+                Some(other) => errors.push(FieldError::invalid(shown(path), 0, accessor_error(path, other, "int64"))),
             }
         }
         if let Some(other) = find(selector).filter(|found| !selector.is_empty() && found.as_str().is_none()) {
-            errors.push(FieldError::invalid(shown(selector), "", accessor(selector, other, "string")));
+            errors.push(FieldError::invalid(shown(selector), "", accessor_error(selector, other, "string")));
         }
     }
 
@@ -315,7 +315,7 @@ impl Custom {
 }
 
 /// The error text of apimachinery's accessors for a type mismatch.
-fn accessor(path: &[Str], found: &Value, wanted: &str) -> String {
+fn accessor_error(path: &[Str], found: &Value, wanted: &str) -> String {
     let (path, text, found) = (path.join("."), crate::patch::go_text(found), go_type(found));
     format!(".{path} accessor error: {text} is of the type {found}, expected {wanted}")
 }
@@ -334,7 +334,7 @@ pub fn go_type(value: &Value) -> &'static str {
 }
 
 /// Removes unknown fields and disallowed nulls. The paths of unknown fields are added to `unknown`.
-fn fit(value: &mut Value, root: &Node, unknown: &mut Vec<String>) {
+fn prune_to_schema(value: &mut Value, root: &Node, unknown: &mut Vec<String>) {
     prune::prune(value, Some(root), false, &Path::ROOT, unknown);
     prune::drop_nulls(value, root);
 }

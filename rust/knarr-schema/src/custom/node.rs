@@ -27,7 +27,7 @@ pub enum Kind {
 
 /// `additionalProperties`: what a map may contain beyond the named properties.
 #[derive(Debug, Default)]
-pub enum Additional {
+pub enum AdditionalProperties {
     #[default]
     Unset,
     /// The boolean form, which allows or forbids all other properties.
@@ -61,16 +61,16 @@ pub struct Node {
     /// `x-kubernetes-map-type: atomic`.
     pub atomic: bool,
     /// A descendant has a default.
-    pub fills: bool,
+    pub has_defaults: bool,
     /// A descendant is an embedded object.
-    pub embeds: bool,
+    pub has_embedded: bool,
     pub list: List,
     pub default: Option<Value>,
     /// The size of the default as JSON, with the defaults within it.
     pub default_bytes: usize,
     /// Sorted by name.
     pub properties: Vec<(Str, Node)>,
-    pub additional: Additional,
+    pub additional: AdditionalProperties,
     pub items: Option<Box<Node>>,
     pub checks: Option<Box<Checks>>,
 }
@@ -113,7 +113,7 @@ pub enum Child<'a> {
 impl Node {
     /// Compiles a schema of a CustomResourceDefinition. `root` is set for the top-level schema.
     pub fn build(schema: &Value, root: bool) -> Node {
-        let mut node = Builder::default().node(schema, false);
+        let mut node = Builder::default().build_node(schema, false);
         node.embedded |= root;
         node
     }
@@ -127,9 +127,9 @@ impl Node {
     pub fn child(&self, name: &str) -> Child<'_> {
         match (self.property(name), &self.additional) {
             (Some(node), _) => Child::Known(node),
-            (None, Additional::Schema(node)) => Child::Known(node),
-            (None, Additional::Allowed(_)) => Child::Untyped,
-            (None, Additional::Unset) => Child::Unknown,
+            (None, AdditionalProperties::Schema(node)) => Child::Known(node),
+            (None, AdditionalProperties::Allowed(_)) => Child::Untyped,
+            (None, AdditionalProperties::Unset) => Child::Unknown,
         }
     }
 
@@ -142,12 +142,12 @@ impl Node {
                 || checks.all_of.len() + checks.any_of.len() + checks.one_of.len() > 2
                 || [&checks.all_of, &checks.any_of, &checks.one_of].into_iter().flatten().any(Node::is_expensive)
         };
-        self.fills || self.checks.as_deref().is_some_and(is_expensive) || self.parts().any(Node::is_expensive)
+        self.has_defaults || self.checks.as_deref().is_some_and(is_expensive) || self.children().any(Node::is_expensive)
     }
 
-    fn parts(&self) -> impl Iterator<Item = &Node> {
+    fn children(&self) -> impl Iterator<Item = &Node> {
         let additional = match &self.additional {
-            Additional::Schema(node) => Some(&**node),
+            AdditionalProperties::Schema(node) => Some(&**node),
             _ => None,
         };
         self.properties.iter().map(|(_, node)| node).chain(self.items.as_deref()).chain(additional)
@@ -157,19 +157,21 @@ impl Node {
 /// The maximum size that defaults may add to an object. Each item of a long list can get a large default.
 pub const DEFAULT_BYTES_MAX: usize = 3 << 20;
 
-pub(super) fn unset(value: Option<&Value>, node: &Node) -> bool {
+pub(super) fn needs_default(value: Option<&Value>, node: &Node) -> bool {
     value.is_none_or(|value| value.is_null() && !node.nullable)
 }
 
 /// The bytes that setting the defaults would add. It stops counting just above [`DEFAULT_BYTES_MAX`].
-pub fn growth(value: &Value, node: &Node) -> usize {
-    fn sum(mut parts: impl Iterator<Item = usize>) -> usize {
+pub fn default_growth_bytes(value: &Value, node: &Node) -> usize {
+    fn capped_sum(mut parts: impl Iterator<Item = usize>) -> usize {
         let add = |sum: usize, bytes| Some(sum + bytes).filter(|sum| *sum <= DEFAULT_BYTES_MAX);
         parts.try_fold(0, add).unwrap_or(DEFAULT_BYTES_MAX + 1)
     }
-    let of = |inner: &Value, below| if unset(Some(inner), below) { below.default_bytes } else { growth(inner, below) };
+    let of = |inner: &Value, below| {
+        if needs_default(Some(inner), below) { below.default_bytes } else { default_growth_bytes(inner, below) }
+    };
     match (value, &node.items) {
-        _ if !node.fills => 0,
+        _ if !node.has_defaults => 0,
         (Value::Map(map), _) => {
             let missing =
                 node.properties.iter().filter(|(name, below)| below.default.is_some() && !map.contains_key(name));
@@ -177,9 +179,9 @@ pub fn growth(value: &Value, node: &Node) -> usize {
                 Child::Known(below) => of(inner, below),
                 _ => 0,
             });
-            sum(missing.map(|(name, below)| name.len() + below.default_bytes).chain(present))
+            capped_sum(missing.map(|(name, below)| name.len() + below.default_bytes).chain(present))
         }
-        (Value::List(items), Some(below)) => sum(items.iter().map(|item| of(item, below))),
+        (Value::List(items), Some(below)) => capped_sum(items.iter().map(|item| of(item, below))),
         _ => 0,
     }
 }
@@ -191,7 +193,7 @@ struct Builder {
 }
 
 impl Builder {
-    fn node(&mut self, schema: &Value, open: bool) -> Node {
+    fn build_node(&mut self, schema: &Value, open: bool) -> Node {
         let flag = |name: &str| schema.get(name).and_then(Value::as_bool).unwrap_or(false);
         let text = |name: &str| schema.get(name).and_then(Value::as_str).unwrap_or("");
         let preserve = flag("x-kubernetes-preserve-unknown-fields");
@@ -201,13 +203,13 @@ impl Builder {
             .and_then(Value::as_map)
             .into_iter()
             .flatten()
-            .map(|(name, inner)| (name.clone(), self.node(inner, open)))
+            .map(|(name, inner)| (name.clone(), self.build_node(inner, open)))
             .collect();
         properties.sort_by(|(a, _), (b, _)| a.cmp(b));
         let additional = match schema.get("additionalProperties") {
-            None | Some(Value::Null) => Additional::Unset,
-            Some(Value::Bool(allowed)) => Additional::Allowed(*allowed),
-            Some(inner) => Additional::Schema(Box::new(self.node(inner, open))),
+            None | Some(Value::Null) => AdditionalProperties::Unset,
+            Some(Value::Bool(allowed)) => AdditionalProperties::Allowed(*allowed),
+            Some(inner) => AdditionalProperties::Schema(Box::new(self.build_node(inner, open))),
         };
         let items = schema.get("items").filter(|items| items.as_map().is_some());
         let mut node = Node {
@@ -235,23 +237,23 @@ impl Builder {
             default: schema.get("default").filter(|value| !value.is_null()).cloned(),
             properties,
             additional,
-            items: items.map(|items| Box::new(self.node(items, open))),
-            checks: self.checks(schema),
+            items: items.map(|items| Box::new(self.build_node(items, open))),
+            checks: self.build_checks(schema),
             default_bytes: 0,
-            fills: false,
-            embeds: false,
+            has_defaults: false,
+            has_embedded: false,
         };
-        let fills = node.parts().any(|part| part.default.is_some() || part.fills);
-        let embeds = node.parts().any(|part| part.embedded || part.embeds);
-        (node.fills, node.embeds) = (fills, embeds);
+        let fills = node.children().any(|part| part.default.is_some() || part.has_defaults);
+        let embeds = node.children().any(|part| part.embedded || part.has_embedded);
+        (node.has_defaults, node.has_embedded) = (fills, embeds);
         if let Some(default) = &node.default {
-            node.default_bytes = knarr_value::json::to_vec(default).len() + growth(default, &node);
+            node.default_bytes = knarr_value::json::to_vec(default).len() + default_growth_bytes(default, &node);
         }
         node
     }
 
-    fn checks(&mut self, schema: &Value) -> Option<Box<Checks>> {
-        const CHECKED: [&str; 18] = [
+    fn build_checks(&mut self, schema: &Value) -> Option<Box<Checks>> {
+        const VALIDATION_KEYWORDS: [&str; 18] = [
             "format",
             "maximum",
             "minimum",
@@ -271,7 +273,7 @@ impl Builder {
             "not",
             "uniqueItems",
         ];
-        if !CHECKED.iter().any(|name| schema.get(name).is_some()) {
+        if !VALIDATION_KEYWORDS.iter().any(|name| schema.get(name).is_some()) {
             return None;
         }
         let flag = |name: &str| schema.get(name).and_then(Value::as_bool).unwrap_or(false);
@@ -280,10 +282,10 @@ impl Builder {
         let text = |name: &str| schema.get(name).and_then(Value::as_str).unwrap_or("");
         let mut nodes = |name: &str| -> Vec<Node> {
             let all = schema.get(name).and_then(Value::as_list).unwrap_or_default();
-            all.iter().map(|one| self.node(one, false)).collect()
+            all.iter().map(|one| self.build_node(one, false)).collect()
         };
         let (all_of, any_of, one_of) = (nodes("allOf"), nodes("anyOf"), nodes("oneOf"));
-        let not = schema.get("not").map(|inner| Box::new(self.node(inner, false)));
+        let not = schema.get("not").map(|inner| Box::new(self.build_node(inner, false)));
         let pattern = Some(text("pattern")).filter(|pattern| !pattern.is_empty()).map(|pattern| {
             let shared = self.patterns.entry(Str::from(pattern)).or_insert_with(|| Arc::new(Pattern::new(pattern)));
             Arc::clone(shared)

@@ -5,13 +5,13 @@
 use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Map, Value};
 
-use super::node::{Additional, Child, DEFAULT_BYTES_MAX, Node, growth, unset};
+use super::node::{AdditionalProperties, Child, DEFAULT_BYTES_MAX, Node, default_growth_bytes, needs_default};
 use crate::decode::{DecodeError, decode};
 use crate::error::{FieldError, quote};
 use crate::path::Path;
 
 /// Whether the field is apiVersion, kind or metadata.
-pub fn is_typical(name: &str) -> bool {
+pub fn is_resource_field(name: &str) -> bool {
     matches!(name, "apiVersion" | "kind" | "metadata")
 }
 
@@ -27,7 +27,7 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
                 return;
             };
             let surplus =
-                |name: &str| !(node.embedded && is_typical(name)) && matches!(node.child(name), Child::Unknown);
+                |name: &str| !(node.embedded && is_resource_field(name)) && matches!(node.child(name), Child::Unknown);
             if !kept && map.keys().any(|name| surplus(name)) {
                 map.retain(|name, _| {
                     let gone = surplus(name);
@@ -39,7 +39,7 @@ pub fn prune(value: &mut Value, node: Option<&Node>, kept: bool, path: &Path<'_>
             }
             for (name, inner) in map.iter_mut() {
                 match node.child(name) {
-                    _ if node.embedded && is_typical(name) => {}
+                    _ if node.embedded && is_resource_field(name) => {}
                     Child::Known(below) => prune(inner, Some(below), false, &path.field(name), unknown),
                     Child::Untyped => prune(inner, None, false, &path.field(name), unknown),
                     Child::Unknown => {}
@@ -87,21 +87,21 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
 
 /// Sets the defaults of missing fields and of non-nullable null fields. It sets none if they are too large: such an
 /// object is rejected on write, but may have been stored before its schema got these defaults.
-pub fn fill(value: &mut Value, node: &Node) {
-    if growth(value, node) <= DEFAULT_BYTES_MAX {
-        fill_all(value, node);
+pub fn apply_defaults(value: &mut Value, node: &Node) {
+    if default_growth_bytes(value, node) <= DEFAULT_BYTES_MAX {
+        apply_defaults_unchecked(value, node);
     }
 }
 
-fn fill_all(value: &mut Value, node: &Node) {
-    if !node.fills {
+fn apply_defaults_unchecked(value: &mut Value, node: &Node) {
+    if !node.has_defaults {
         return;
     }
     match value {
         Value::Map(map) => {
             for (name, below) in &node.properties {
                 if let Some(default) = &below.default
-                    && unset(map.get(name), below)
+                    && needs_default(map.get(name), below)
                 {
                     map.insert(name.clone(), default.clone());
                 }
@@ -109,13 +109,13 @@ fn fill_all(value: &mut Value, node: &Node) {
             for (name, inner) in map.iter_mut() {
                 let below = match (node.property(name), &node.additional) {
                     (Some(below), _) => below,
-                    (None, Additional::Schema(below)) => below,
+                    (None, AdditionalProperties::Schema(below)) => below,
                     _ => continue,
                 };
                 if inner.is_null() && !below.nullable {
                     *inner = below.default.clone().unwrap_or_default();
                 }
-                fill_all(inner, below);
+                apply_defaults_unchecked(inner, below);
             }
         }
         Value::List(items) => {
@@ -124,7 +124,7 @@ fn fill_all(value: &mut Value, node: &Node) {
                 if item.is_null() && !below.nullable {
                     *item = below.default.clone().unwrap_or_default();
                 }
-                fill_all(item, below);
+                apply_defaults_unchecked(item, below);
             }
         }
         _ => {}
@@ -132,7 +132,7 @@ fn fill_all(value: &mut Value, node: &Node) {
 }
 
 /// Canonicalizes the metadata of all embedded objects. Fails on a type mismatch.
-pub fn embedded(
+pub fn decode_embedded(
     types: &TypeTable,
     meta: TypeId,
     value: &mut Value,
@@ -140,7 +140,7 @@ pub fn embedded(
     path: &Path<'_>,
     unknown: &mut Vec<String>,
 ) -> Result<(), DecodeError> {
-    if !node.embeds {
+    if !node.has_embedded {
         return Ok(());
     }
     match value {
@@ -149,9 +149,9 @@ pub fn embedded(
                 let Child::Known(below) = node.child(name) else { continue };
                 let here = path.field(name);
                 if let (true, Value::Map(object)) = (below.embedded, &mut *inner) {
-                    typical(types, meta, object, &here, unknown)?;
+                    decode_resource_fields(types, meta, object, &here, unknown)?;
                 }
-                embedded(types, meta, inner, below, &here, unknown)?;
+                decode_embedded(types, meta, inner, below, &here, unknown)?;
             }
         }
         Value::List(items) => {
@@ -159,9 +159,9 @@ pub fn embedded(
             for (index, item) in items.iter_mut().enumerate() {
                 let here = path.index(index);
                 if let (true, Value::Map(object)) = (below.embedded, &mut *item) {
-                    typical(types, meta, object, &here, unknown)?;
+                    decode_resource_fields(types, meta, object, &here, unknown)?;
                 }
-                embedded(types, meta, item, below, &here, unknown)?;
+                decode_embedded(types, meta, item, below, &here, unknown)?;
             }
         }
         _ => {}
@@ -170,7 +170,7 @@ pub fn embedded(
 }
 
 /// Decodes apiVersion, kind and metadata of one embedded object.
-fn typical(
+fn decode_resource_fields(
     types: &TypeTable,
     meta: TypeId,
     object: &mut Map,
@@ -185,7 +185,7 @@ fn typical(
     }
     if let Some(metadata) = object.get_mut("metadata") {
         let place = path.child("metadata");
-        let decoded = metadata_of(types, meta, metadata.clone(), &place, unknown);
+        let decoded = decode_metadata(types, meta, metadata.clone(), &place, unknown);
         *metadata = decoded.map_err(|error| {
             let error = FieldError::invalid(place, metadata.clone(), error.to_string());
             DecodeError::plain(error.to_string())
@@ -195,7 +195,7 @@ fn typical(
 }
 
 /// Decodes metadata, and adds the paths of unknown fields, prefixed with `place`, to `unknown`.
-pub fn metadata_of(
+pub fn decode_metadata(
     types: &TypeTable,
     meta: TypeId,
     given: Value,
@@ -256,8 +256,8 @@ mod tests {
             schema = value!({"type": "array", "items": (item), "default": (Value::List(vec![value!({}); 100]))});
             let root = Node::build(&value!({"type": "object", "properties": {"a": (schema.clone())}}), true);
             let mut object = value!({});
-            assert_eq!(growth(&object, &root) > DEFAULT_BYTES_MAX, level >= 2);
-            fill(&mut object, &root);
+            assert_eq!(default_growth_bytes(&object, &root) > DEFAULT_BYTES_MAX, level >= 2);
+            apply_defaults(&mut object, &root);
             assert_eq!(object.get("a").is_none(), level >= 2);
         }
     }

@@ -7,20 +7,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use knarr_cel::schema::{Decl, Kind, Merge};
-use knarr_cel::{Expression, Fault, Type, Val, Variable};
+use knarr_cel::schema::{Decl, Kind, ListType};
+use knarr_cel::{EvalError, Expression, Type, Val, Variable};
 use knarr_value::{Str, Value};
 
+use super::cel_types::decl;
 use super::check::ERROR_BYTES_MAX;
-use super::declared::decl;
-use super::old_items::Counterparts;
+use super::old_items::OldItems;
 use crate::error::{FieldError, Reason};
 use crate::path::Path;
 
 /// The cost limit of one evaluation, in CEL's units.
-const CALL_MAX: u64 = 1_000_000;
+const CALL_COST_MAX: u64 = 1_000_000;
 /// The cost budget for all rules of an object.
-const OBJECT_MAX: u64 = 10_000_000;
+const OBJECT_COST_MAX: u64 = 10_000_000;
 const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 
 /// One rule, compiled.
@@ -30,12 +30,12 @@ pub struct Rule {
     pub expression: Result<Expression, String>,
     /// The compiled `messageExpression`. It is set only if the rule itself compiled.
     pub message: Option<Result<Expression, String>>,
-    said: Said,
+    texts: RuleSource,
 }
 
 /// The texts of a rule.
 #[derive(Debug)]
-struct Said {
+struct RuleSource {
     rule: String,
     message: String,
     message_expression: String,
@@ -55,7 +55,7 @@ impl Rule {
             decl: Arc::clone(decl),
             optional,
         });
-        let said = Said {
+        let said = RuleSource {
             rule: text("rule"),
             message: text("message"),
             message_expression: text("messageExpression"),
@@ -78,7 +78,7 @@ impl Rule {
             Err(knarr_cel::Error::Constant(why)) => Err(format!("messageExpression instantiation failed: {why}")),
             Err(why) => Err(format!("messageExpression {why}")),
         });
-        Self { expression, message, said }
+        Self { expression, message, texts: said }
     }
 
     /// Whether it compares with the old value.
@@ -88,8 +88,8 @@ impl Rule {
 
     /// How errors name the rule.
     fn name(&self) -> &str {
-        let message = self.said.message.trim();
-        if self.said.message.is_empty() { self.said.rule.trim() } else { message }
+        let message = self.texts.message.trim();
+        if self.texts.message.is_empty() { self.texts.rule.trim() } else { message }
     }
 }
 
@@ -108,18 +108,18 @@ pub struct Rules {
 impl Rules {
     /// Compiles the rules of a top-level schema. Returns None if it has none.
     pub fn build(schema: &Value) -> Option<Self> {
-        mentions(schema).then(|| Self::at(schema, &decl(schema, true))).flatten()
+        has_rules(schema).then(|| Self::build_node(schema, &decl(schema, true))).flatten()
     }
 
-    fn at(schema: &Value, decl: &Arc<Decl>) -> Option<Self> {
-        if !mentions(schema) {
+    fn build_node(schema: &Value, decl: &Arc<Decl>) -> Option<Self> {
+        if !has_rules(schema) {
             return None;
         }
         let inner = |name: &str, decl: &Arc<Decl>| {
             schema
                 .get(name)
                 .filter(|inner| inner.as_map().is_some())
-                .and_then(|inner| Self::at(inner, decl))
+                .and_then(|inner| Self::build_node(inner, decl))
                 .map(Box::new)
         };
         let (mut values, mut items) = (None, None);
@@ -132,7 +132,7 @@ impl Rules {
         let properties = properties.filter_map(|(name, inner)| {
             // Rules on a field without a CEL type are skipped.
             let field = decl.json_field(name).filter(|field| field.decl.is_known())?;
-            Some((name.clone(), Self::at(inner, &field.decl)?))
+            Some((name.clone(), Self::build_node(inner, &field.decl)?))
         });
         let rules = schema.get("x-kubernetes-validations").and_then(Value::as_list).unwrap_or_default();
         Some(Self {
@@ -164,20 +164,20 @@ impl Rules {
 
     /// Returns errors and warnings. A violation is only a warning if that part of `old` is unchanged.
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
-        let mut run = Run { budget: OBJECT_MAX, ..Run::default() };
-        let same = Same { current: old.map(|old| (value, old, &*self.decl)), parent: None };
+        let mut run = Evaluation { budget: OBJECT_COST_MAX, ..Evaluation::default() };
+        let same = Correlation { current: old.map(|old| (value, old, &*self.decl)), parent: None };
         // An exhausted budget stops the checks and has already added its error.
-        let _ = run.all(self, value, old, same, &Path::ROOT);
+        let _ = run.check_tree(self, value, old, same, &Path::ROOT);
         (run.errors, run.warnings)
     }
 }
 
-fn mentions(schema: &Value) -> bool {
+fn has_rules(schema: &Value) -> bool {
     let parts =
-        |name: &str| schema.get(name).and_then(Value::as_map).into_iter().flatten().any(|(_, inner)| mentions(inner));
+        |name: &str| schema.get(name).and_then(Value::as_map).into_iter().flatten().any(|(_, inner)| has_rules(inner));
     schema.get("x-kubernetes-validations").and_then(Value::as_list).is_some_and(|rules| !rules.is_empty())
-        || schema.get("items").is_some_and(mentions)
-        || schema.get("additionalProperties").is_some_and(mentions)
+        || schema.get("items").is_some_and(has_rules)
+        || schema.get("additionalProperties").is_some_and(has_rules)
         || parts("properties")
 }
 
@@ -186,39 +186,39 @@ type Pair<'a> = (&'a Value, &'a Value, &'a Decl);
 
 /// Pairs a value with its old state, to find out whether an update changed it.
 #[derive(Clone, Copy)]
-struct Same<'a> {
+struct Correlation<'a> {
     current: Option<Pair<'a>>,
     /// The nearest ancestor whose old value is known.
     parent: Option<Pair<'a>>,
 }
 
-impl<'a> Same<'a> {
-    fn below(self, current: Option<Pair<'a>>) -> Self {
-        if self.current.is_none() { self } else { Same { current, parent: self.current } }
+impl<'a> Correlation<'a> {
+    fn descend(self, current: Option<Pair<'a>>) -> Self {
+        if self.current.is_none() { self } else { Correlation { current, parent: self.current } }
     }
 
     /// `known` caches results by address, because every item of an unkeyed list compares the whole list.
     fn is_unchanged(self, known: &mut BTreeMap<*const Value, bool>) -> bool {
         let pair = self.current.or(self.parent);
-        pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| unchanged(value, old, decl)))
+        pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| equals_old(value, old, decl)))
     }
 }
 
 /// Whether two values are equal, ignoring the order of keyed lists. Fields unknown to the schema count as changed.
-fn unchanged(value: &Value, old: &Value, decl: &Decl) -> bool {
+fn equals_old(value: &Value, old: &Value, decl: &Decl) -> bool {
     match (value, old) {
         (Value::Map(a), Value::Map(b)) => {
             a.len() == b.len()
                 && a.iter().all(|(key, value)| match (b.get(key), child(decl, key)) {
-                    (Some(old), Some(decl)) => unchanged(value, old, decl),
+                    (Some(old), Some(decl)) => equals_old(value, old, decl),
                     _ => false,
                 })
         }
         (Value::List(a), Value::List(b)) => match &decl.kind {
-            Kind::List(item, Merge::Keys(keys)) => {
-                let olds = Counterparts::new(b, keys);
+            Kind::List(item, ListType::Keys(keys)) => {
+                let olds = OldItems::new(b, keys);
                 a.len() == b.len()
-                    && a.iter().all(|value| olds.of(value).is_some_and(|old| unchanged(value, old, item)))
+                    && a.iter().all(|value| olds.find(value).is_some_and(|old| equals_old(value, old, item)))
             }
             _ => a == b,
         },
@@ -234,10 +234,10 @@ fn child<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
 }
 
 /// The budget is used up.
-struct Exhausted;
+struct BudgetExhausted;
 
 #[derive(Default)]
-struct Run {
+struct Evaluation {
     budget: u64,
     unchanged: BTreeMap<*const Value, bool>,
     /// The size of the violation messages so far. Errors and warnings are counted separately.
@@ -247,7 +247,7 @@ struct Run {
     warnings: Vec<FieldError>,
 }
 
-fn place(path: &Path<'_>, below: Option<&str>) -> String {
+fn error_path(path: &Path<'_>, below: Option<&str>) -> String {
     match (path.text(), below) {
         (path, None) => path,
         (path, Some(below)) if path == "<nil>" => below.to_owned(),
@@ -255,34 +255,34 @@ fn place(path: &Path<'_>, below: Option<&str>) -> String {
     }
 }
 
-impl Run {
-    fn all<'a>(
+impl Evaluation {
+    fn check_tree<'a>(
         &mut self,
         rules: &'a Rules,
         value: &'a Value,
         old: Option<&'a Value>,
-        same: Same<'a>,
+        same: Correlation<'a>,
         path: &Path<'_>,
-    ) -> Result<(), Exhausted> {
+    ) -> Result<(), BudgetExhausted> {
         if value.is_null() {
             return Ok(());
         }
         let old = old.filter(|old| !old.is_null());
         if !rules.own.is_empty() {
-            self.own(rules, value, old, same, path)?;
+            self.check_value(rules, value, old, same, path)?;
         }
         match value {
             Value::List(items) => {
                 let Some(inner) = &rules.items else { return Ok(()) };
                 let (decl, keys) = match &rules.decl.kind {
-                    Kind::List(item, Merge::Keys(keys)) => (&**item, Some(keys)),
+                    Kind::List(item, ListType::Keys(keys)) => (&**item, Some(keys)),
                     _ => (&*inner.decl, None),
                 };
-                let olds = old.and_then(Value::as_list).zip(keys).map(|(olds, keys)| Counterparts::new(olds, keys));
+                let olds = old.and_then(Value::as_list).zip(keys).map(|(olds, keys)| OldItems::new(olds, keys));
                 for (index, item) in items.iter().enumerate() {
-                    let old = olds.as_ref().and_then(|olds| olds.of(item));
-                    let same = same.below(old.map(|old| (item, old, decl)));
-                    self.all(inner, item, old, same, &path.index(index))?;
+                    let old = olds.as_ref().and_then(|olds| olds.find(item));
+                    let same = same.descend(old.map(|old| (item, old, decl)));
+                    self.check_tree(inner, item, old, same, &path.index(index))?;
                 }
             }
             Value::Map(map) => {
@@ -291,11 +291,11 @@ impl Run {
                     let below = old.zip(child(&rules.decl, name)).map(|(old, decl)| (value, old, decl));
                     // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
                     let typical = same.parent.is_none() && matches!(name.as_str(), "apiVersion" | "kind");
-                    let same = if typical { Same { current: None, parent: None } } else { same.below(below) };
+                    let same = if typical { Correlation { current: None, parent: None } } else { same.descend(below) };
                     if let Some(inner) = &rules.values {
-                        self.all(inner, value, old, same, &path.key(name))?;
+                        self.check_tree(inner, value, old, same, &path.key(name))?;
                     } else if let Some(inner) = rules.properties.get(name) {
-                        self.all(inner, value, old, same, &path.field(name))?;
+                        self.check_tree(inner, value, old, same, &path.field(name))?;
                     }
                 }
             }
@@ -305,20 +305,20 @@ impl Run {
     }
 
     /// Evaluates the rules of one value, without those of its children.
-    fn own<'a>(
+    fn check_value<'a>(
         &mut self,
         rules: &'a Rules,
         value: &'a Value,
         old: Option<&'a Value>,
-        same: Same<'a>,
+        same: Correlation<'a>,
         path: &Path<'_>,
-    ) -> Result<(), Exhausted> {
-        const OVERRUN: &str =
+    ) -> Result<(), BudgetExhausted> {
+        const OUT_OF_BUDGET: &str =
             "validation failed due to running out of cost budget, no further validation rules will be run";
-        let invalid = |detail: String| FieldError::invalid(place(path, None), rules.kind.as_str(), detail);
+        let invalid = |detail: String| FieldError::invalid(error_path(path, None), rules.kind.as_str(), detail);
         if self.budget == 0 {
-            self.errors.push(invalid(OVERRUN.to_owned()));
-            return Err(Exhausted);
+            self.errors.push(invalid(OUT_OF_BUDGET.to_owned()));
+            return Err(BudgetExhausted);
         }
         for rule in &rules.own {
             let expression = match &rule.expression {
@@ -328,14 +328,14 @@ impl Run {
                     continue;
                 }
             };
-            if rule.is_transition() && old.is_none() && !rule.said.optional_old {
+            if rule.is_transition() && old.is_none() && !rule.texts.optional_old {
                 continue;
             }
             let variables = || -> knarr_cel::Result<Vec<Val<'a>>> {
                 let value = Val::read(value, &rules.decl)?;
                 let old = old.map(|old| Val::read(old, &rules.decl)).transpose()?;
                 let old =
-                    if rule.said.optional_old { Val::Optional(old.map(Arc::new)) } else { old.unwrap_or(Val::Null) };
+                    if rule.texts.optional_old { Val::Optional(old.map(Arc::new)) } else { old.unwrap_or(Val::Null) };
                 Ok(vec![value, old])
             };
             let given = match variables() {
@@ -345,21 +345,21 @@ impl Run {
                     continue;
                 }
             };
-            let outcome = expression.evaluate(given.clone(), CALL_MAX);
+            let outcome = expression.evaluate(given.clone(), CALL_COST_MAX);
             if outcome.cost > self.budget {
-                self.errors.push(invalid(OVERRUN.to_owned()));
-                return Err(Exhausted);
+                self.errors.push(invalid(OUT_OF_BUDGET.to_owned()));
+                return Err(BudgetExhausted);
             }
             self.budget -= outcome.cost;
             match outcome.value {
                 Ok(Val::Bool(true)) => {}
-                Ok(_) => self.broken(rule, given, (&rules.kind, same), path)?,
-                Err(fault @ Fault::Limit) => {
+                Ok(_) => self.report_violation(rule, given, (&rules.kind, same), path)?,
+                Err(fault @ EvalError::Limit) => {
                     let name = rule.name();
                     self.errors.push(invalid(format!(
                         "'{fault}': no further validation rules will be run due to call cost exceeds limit for rule: {name}"
                     )));
-                    return Err(Exhausted);
+                    return Err(BudgetExhausted);
                 }
                 Err(fault) => {
                     let (said, name) = (fault.to_string(), rule.name());
@@ -377,28 +377,28 @@ impl Run {
         Ok(())
     }
 
-    fn broken<'a>(
+    fn report_violation<'a>(
         &mut self,
         rule: &'a Rule,
         given: Vec<Val<'a>>,
-        (kind, same): (&Str, Same<'_>),
+        (kind, same): (&Str, Correlation<'_>),
         path: &Path<'_>,
-    ) -> Result<(), Exhausted> {
-        let here = place(path, rule.said.path.as_deref());
-        let default = || match rule.said.message.trim() {
-            _ if rule.said.message.is_empty() => format!("failed rule: {}", rule.name()),
+    ) -> Result<(), BudgetExhausted> {
+        let here = error_path(path, rule.texts.path.as_deref());
+        let default = || match rule.texts.message.trim() {
+            _ if rule.texts.message.is_empty() => format!("failed rule: {}", rule.name()),
             message => message.to_owned(),
         };
         let mut outcome = Ok(());
         let error = match &rule.message {
-            Some(Ok(expression)) => match self.message(expression, given, &rule.said.message_expression) {
-                Ok(message) => for_reason(&rule.said.reason, &here, kind, message.unwrap_or_else(default)),
+            Some(Ok(expression)) => match self.eval_message(expression, given, &rule.texts.message_expression) {
+                Ok(message) => error_for_reason(&rule.texts.reason, &here, kind, message.unwrap_or_else(default)),
                 Err(why) => {
-                    outcome = Err(Exhausted);
+                    outcome = Err(BudgetExhausted);
                     FieldError::invalid(here.as_str(), kind.as_str(), why)
                 }
             },
-            _ => for_reason(&rule.said.reason, &here, kind, default()),
+            _ => error_for_reason(&rule.texts.reason, &here, kind, default()),
         };
         if !rule.is_transition() && same.is_unchanged(&mut self.unchanged) {
             self.warning_bytes += error.detail.len();
@@ -408,25 +408,25 @@ impl Run {
             self.errors.push(error);
         }
         if self.error_bytes > ERROR_BYTES_MAX {
-            return Err(Exhausted);
+            return Err(BudgetExhausted);
         }
         outcome
     }
 
     /// Evaluates `messageExpression`. Returns None if its result is unusable, and fails if it exceeds a cost limit.
-    fn message<'a>(
+    fn eval_message<'a>(
         &mut self,
         expression: &'a Expression,
         given: Vec<Val<'a>>,
         source: &str,
     ) -> Result<Option<String>, String> {
-        let outcome = expression.evaluate(given, CALL_MAX);
+        let outcome = expression.evaluate(given, CALL_COST_MAX);
         if outcome.cost > self.budget {
             let why = "messageExpression evaluation failed due to running out of cost budget, no further validation rules will \
                        be run";
             return Err(why.to_owned());
         }
-        if let Err(Fault::Limit) = outcome.value {
+        if let Err(EvalError::Limit) = outcome.value {
             let source = crate::error::quote(source);
             return Err(format!(
                 "no further validation rules will be run due to call cost exceeds limit for messageExpression: {source}"
@@ -440,7 +440,7 @@ impl Run {
     }
 }
 
-fn for_reason(reason: &str, path: &str, kind: &str, message: String) -> FieldError {
+fn error_for_reason(reason: &str, path: &str, kind: &str, message: String) -> FieldError {
     match reason {
         "FieldValueForbidden" => FieldError::forbidden(path, message),
         "FieldValueRequired" => FieldError::required(path, message),

@@ -61,10 +61,10 @@ fn records_follow_their_schema() {
     changed["properties"]["spec"]["properties"]["added"] = serde_json::json!({"type": "string", "default": "x"});
     let (old, new) = (custom(schema(), "v1", true), custom(changed, "v1", true));
     let fields = || value!({"metadata": {"name": "a"}, "spec": {"size": 1}}).as_map().expect("a map").clone();
-    assert!(old.stands_in(old.form()) && !new.stands_in(old.form()));
-    let read = Value::Map(new.read(old.form(), fields()));
+    assert!(old.can_serve_unchanged(old.schema_tag()) && !new.can_serve_unchanged(old.schema_tag()));
+    let read = Value::Map(new.read(old.schema_tag(), fields()));
     assert_eq!(read.get("spec"), Some(&value!({"added": "x", "size": 1})));
-    assert_eq!(new.read(new.form(), fields()), fields());
+    assert_eq!(new.read(new.schema_tag(), fields()), fields());
 }
 
 #[test]
@@ -76,8 +76,8 @@ fn versions_are_linked() {
     let object = value!({"metadata": {}, "spec": {"size": 1, "tags": {"a": "b"}}});
     assert_eq!(one.to_stored(&object).get("spec"), Some(&value!({"tags": {"a": "b"}})));
     let stored = one.to_stored(&object).into_owned();
-    assert!(!one.stands_in(one.form()) && two.stands_in(one.form()));
-    let read = Value::Map(one.read(one.form(), stored.as_map().expect("a map").clone()));
+    assert!(!one.can_serve_unchanged(one.schema_tag()) && two.can_serve_unchanged(one.schema_tag()));
+    let read = Value::Map(one.read(one.schema_tag(), stored.as_map().expect("a map").clone()));
     assert_eq!(read.get("spec"), Some(&value!({"tags": {"a": "b"}})), "defaults are those of the stored version");
     assert!(Custom::link(&mut [&mut custom(schema(), "v1", false)]).is_err());
 }
@@ -95,20 +95,25 @@ fn a_webhook_converts_between_versions() {
     };
     let (mut one, mut two) = (version("v1", "address", true), version("v2", "host", false));
     Custom::link(&mut [&mut one, &mut two]).expect("one is stored");
-    let form = one.form().clone();
-    assert_eq!((one.converted_from(&form), two.converted_from(&form)), (None, Some("v1")));
-    assert_eq!((one.converted_from(""), two.converted_from("")), (None, Some("v1")), "an older record has no version");
-    assert_eq!(one.converted_from("v1@0"), None, "only its schema has changed");
-    let written = two.as_written(&form, value!({"address": "a", "gone": 1}).as_map().expect("a map").clone());
+    let form = one.schema_tag().clone();
+    assert_eq!((one.conversion_source(&form), two.conversion_source(&form)), (None, Some("v1")));
+    assert_eq!(
+        (one.conversion_source(""), two.conversion_source("")),
+        (None, Some("v1")),
+        "an older record has no version"
+    );
+    assert_eq!(one.conversion_source("v1@0"), None, "only its schema has changed");
+    let written =
+        two.read_in_written_version(&form, value!({"address": "a", "gone": 1}).as_map().expect("a map").clone());
     assert_eq!(
         Value::Map(written),
         value!({"address": "a", "size": 1}),
         "the webhook sees the defaults of the stored version"
     );
     let answer = value!({"host": "a", "address": "a"});
-    assert_eq!(two.accept("v2", answer.clone()), value!({"host": "a"}));
-    assert_eq!(two.accept_stored(answer), value!({"address": "a", "size": 1}));
-    assert!(two.stands_in(two.own_form()) && !one.stands_in(two.own_form()));
+    assert_eq!(two.prune_converted("v2", answer.clone()), value!({"host": "a"}));
+    assert_eq!(two.prepare_converted_for_storage(answer), value!({"address": "a", "size": 1}));
+    assert!(two.can_serve_unchanged(two.own_schema_tag()) && !one.can_serve_unchanged(two.own_schema_tag()));
 }
 
 fn anything() -> impl Strategy<Value = Value> {

@@ -17,13 +17,13 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// Canonicalizes a special scalar. Returns None if the value has the wrong JSON type.
-pub fn special(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
+pub fn decode_special(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
     match (shape, value) {
-        (Shape::Quantity, Value::Str(s)) => Some(quantity(s)),
-        (Shape::Quantity, Value::Int(n)) => Some(quantity(&n.to_string())),
-        (Shape::Quantity, Value::Float(f)) => Some(quantity(&number(*f))),
-        (Shape::Quantity, _) => Some(Err(QUANTITY.into())),
-        (Shape::Time | Shape::MicroTime, Value::Str(s)) => Some(time(shape, s)),
+        (Shape::Quantity, Value::Str(s)) => Some(decode_quantity(s)),
+        (Shape::Quantity, Value::Int(n)) => Some(decode_quantity(&n.to_string())),
+        (Shape::Quantity, Value::Float(f)) => Some(decode_quantity(&format_number(*f))),
+        (Shape::Quantity, _) => Some(Err(QUANTITY_ERROR.into())),
+        (Shape::Time | Shape::MicroTime, Value::Str(s)) => Some(decode_time(shape, s)),
         (Shape::Time | Shape::MicroTime, other) => {
             Some(Err(format!("json: cannot unmarshal {} into Go value of type string", super::json_type(other))))
         }
@@ -32,19 +32,20 @@ pub fn special(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
         (Shape::IntOrString, other) => {
             let found = match other {
                 Value::Int(n) => format!("number {n}"),
-                Value::Float(f) => format!("number {}", number(*f)),
+                Value::Float(f) => format!("number {}", format_number(*f)),
                 other => super::json_type(other).into(),
             };
             Some(Err(format!("json: cannot unmarshal {found} into Go value of type int32")))
         }
-        (Shape::Bytes, Value::Str(s)) => Some(bytes(s)),
+        (Shape::Bytes, Value::Str(s)) => Some(decode_bytes(s)),
         _ => None,
     }
 }
 
-const QUANTITY: &str = "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
+const QUANTITY_ERROR: &str =
+    "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
 
-fn quantity(text: &str) -> Result<Value, String> {
+fn decode_quantity(text: &str) -> Result<Value, String> {
     // The most common ones are already canonical.
     match Quantity::parse(text) {
         Ok(quantity) => Ok(Value::Str(Str::from(quantity.canonical()))),
@@ -53,7 +54,7 @@ fn quantity(text: &str) -> Result<Value, String> {
 }
 
 /// Canonicalizes a time to UTC, with whole seconds or microseconds.
-fn time(shape: &Shape, text: &str) -> Result<Value, String> {
+fn decode_time(shape: &Shape, text: &str) -> Result<Value, String> {
     const MICROS: &str = "2006-01-02T15:04:05.000000Z07:00";
     let parsed = knarr_value::time::Timestamp::parse(text);
     if parsed.as_ref().is_ok_and(|time| !time.is_rfc3339()) {
@@ -75,7 +76,7 @@ fn time(shape: &Shape, text: &str) -> Result<Value, String> {
     Ok(Value::Str(parsed.rfc3339()))
 }
 
-fn bytes(text: &str) -> Result<Value, String> {
+fn decode_bytes(text: &str) -> Result<Value, String> {
     let given: Vec<u8> = text.bytes().filter(|b| *b != b'\n' && *b != b'\r').collect();
     match BASE64.decode(&given) {
         // With the same length and no surplus bits, the text is canonical; but decoding is still needed as a check.
@@ -93,7 +94,7 @@ fn bytes(text: &str) -> Result<Value, String> {
 }
 
 /// Approximates how a float was written in the JSON source.
-pub fn number(f: f64) -> String {
+pub fn format_number(f: f64) -> String {
     let mut text = Vec::new();
     knarr_value::json::write(&Value::Float(f), &mut text);
     String::from_utf8(text).unwrap_or_default()
@@ -115,7 +116,7 @@ pub fn go_kind(value: &Value) -> &'static str {
 /// The text of apimachinery's unstructured converter for a value that is not `wanted` (the Go type of `shape`). Go
 /// converts between numbers, and integers to strings; the converter has one message for these and another for all
 /// others. Source: apimachinery `pkg/runtime/converter.go`, fromUnstructured.
-pub fn unconverted(shape: &Shape, value: &Value, wanted: &str) -> String {
+pub fn converter_error(shape: &Shape, value: &Value, wanted: &str) -> String {
     let found = go_kind(value);
     let kind = match shape {
         Shape::List(_) | Shape::Bytes => return format!("cannot restore slice from {found}"),
@@ -136,12 +137,12 @@ pub fn unconverted(shape: &Shape, value: &Value, wanted: &str) -> String {
 }
 
 /// The named Go type of a string field, which Go's errors mention.
-pub fn named(owner: &str, field: &str) -> Option<&'static str> {
-    NAMED.iter().find(|(o, f, _)| *o == owner && *f == field).map(|(.., name)| *name)
+pub fn go_string_type(owner: &str, field: &str) -> Option<&'static str> {
+    GO_STRING_TYPES.iter().find(|(o, f, _)| *o == owner && *f == field).map(|(.., name)| *name)
 }
 
 /// Struct, field and Go type, for structs that users write manually.
-const NAMED: &[(&str, &str, &str)] = &[
+const GO_STRING_TYPES: &[(&str, &str, &str)] = &[
     ("ObjectMeta", "uid", "types.UID"),
     ("OwnerReference", "uid", "types.UID"),
     ("ObjectReference", "uid", "types.UID"),

@@ -6,10 +6,13 @@ use std::collections::BTreeMap;
 use knarr_value::{Str, TypeTable, Value, json};
 
 use super::entries::{self, Identity};
-use super::set::{Set, shown};
-use super::shape::Place;
+use super::set::{Set, format_path};
+use super::shape::TypeRef;
 use super::versions::{Change, Changes};
-use super::{ApplyError, Conflict, LISTED_BYTES_MAX, MANAGED, Manager, Schema, put, reset, take, walk};
+use super::{
+    ApplyError, Conflict, LISTED_BYTES_MAX, MANAGED_FIELDS, Manager, Schema, reset, set_managed_fields, take_ownership,
+    walk,
+};
 
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// Maximum total size in bytes of an object's annotations.
@@ -30,21 +33,21 @@ pub fn apply(
 ) -> Result<Value, ApplyError> {
     let types = schema.types;
     check_kind(schema, config, manager)?;
-    if config.path(MANAGED).is_some_and(|v| !v.is_null()) {
+    if config.path(MANAGED_FIELDS).is_some_and(|v| !v.is_null()) {
         return Err(ApplyError::BadRequest("metadata.managedFields must be nil".into()));
     }
     let mut old = if live.as_map().is_some() { live.clone() } else { Value::Map(Default::default()) };
-    let managed = old.remove_path(MANAGED);
+    let managed = old.remove_path(MANAGED_FIELDS);
     let managed = managed.as_ref().and_then(Value::as_list).unwrap_or_default();
     let mut list =
         entries::decode(managed).map_err(|e| ApplyError::Internal(format!("failed to decode managed fields: {e}")))?;
     if list.is_empty() && old.as_map().is_some_and(|m| !m.is_empty()) {
         let empty = schema.zero();
         let before = Manager { name: "before-first-apply".into(), ..manager.clone() };
-        take(schema, &empty, &old, &before.identity(false), &mut list, now);
-        entries::cap(&mut list);
+        take_ownership(schema, &empty, &old, &before.identity(false), &mut list, now);
+        entries::cap_update_managers(&mut list);
     }
-    let errors = walk::check(types, schema.place(), config, false);
+    let errors = walk::check(types, schema.root_type(), config, false);
     if !errors.is_empty() {
         let text = if let [(path, why)] = errors.as_slice() {
             join(path, why)
@@ -54,29 +57,30 @@ pub fn apply(
         };
         return Err(ApplyError::Internal(format!(
             "failed to create typed patch object ({}): {text}",
-            described(config)
+            describe_object(config)
         )));
     }
-    let job = Job { schema, old: &old, config, who: manager.identity(true), now };
+    let job = Applier { schema, old: &old, config, who: manager.identity(true), now };
     let (mut merged, list) = match job.run(list.clone(), force) {
-        Err(Refused::Conflicts(conflicts)) if manager.name == "kubectl" => {
+        Err(ApplyFailure::Conflicts(conflicts)) if manager.name == "kubectl" => {
             match allowed_by_last_applied(schema, &old, &manager.api_version) {
                 Some(allowed) => {
-                    let rest: Found = conflicts.into_iter().map(|(who, set)| (who, set.difference(&allowed))).collect();
+                    let rest: ConflictsByManager =
+                        conflicts.into_iter().map(|(who, set)| (who, set.difference(&allowed))).collect();
                     if rest.iter().any(|(_, set)| !set.is_empty()) {
-                        return Err(refusal(rest));
+                        return Err(conflict_error(rest));
                     }
-                    job.run(list, true).map_err(Refused::into_error)?
+                    job.run(list, true).map_err(ApplyFailure::into_error)?
                 }
-                None => return Err(refusal(conflicts)),
+                None => return Err(conflict_error(conflicts)),
             }
         }
-        other => other.map_err(Refused::into_error)?,
+        other => other.map_err(ApplyFailure::into_error)?,
     };
     if manager.name == "kubectl" {
         sync_last_applied(&mut merged, config);
     }
-    put(&mut merged, list);
+    set_managed_fields(&mut merged, list);
     Ok(merged)
 }
 
@@ -84,7 +88,7 @@ fn join(path: &str, why: &str) -> String {
     if path.is_empty() { why.to_owned() } else { format!("{path}: {why}") }
 }
 
-fn described(config: &Value) -> String {
+fn describe_object(config: &Value) -> String {
     let or_unknown = |path: &[&str]| match config.str_at(path) {
         "" => String::new(),
         text => text.to_owned(),
@@ -108,23 +112,23 @@ fn check_kind(schema: Schema<'_>, config: &Value, manager: &Manager) -> Result<(
 }
 
 /// The conflicting fields of each manager.
-type Found = Vec<(Identity, Set)>;
+type ConflictsByManager = Vec<(Identity, Set)>;
 
-enum Refused {
-    Conflicts(Found),
+enum ApplyFailure {
+    Conflicts(ConflictsByManager),
     Broken(String),
 }
 
-impl Refused {
+impl ApplyFailure {
     fn into_error(self) -> ApplyError {
         match self {
-            Refused::Conflicts(found) => refusal(found),
-            Refused::Broken(text) => ApplyError::Internal(text),
+            ApplyFailure::Conflicts(found) => conflict_error(found),
+            ApplyFailure::Broken(text) => ApplyError::Internal(text),
         }
     }
 }
 
-struct Job<'a> {
+struct Applier<'a> {
     schema: Schema<'a>,
     old: &'a Value,
     config: &'a Value,
@@ -132,20 +136,20 @@ struct Job<'a> {
     now: WallTime,
 }
 
-impl Job<'_> {
-    fn run(&self, list: Vec<Value>, force: bool) -> Result<(Value, Vec<Value>), Refused> {
-        let (types, place) = (self.schema.types, self.schema.place());
+impl Applier<'_> {
+    fn run(&self, list: Vec<Value>, force: bool) -> Result<(Value, Vec<Value>), ApplyFailure> {
+        let (types, place) = (self.schema.types, self.schema.root_type());
         let own = self.who.api_version.as_str();
         let mut list = list;
         let merged = walk::merge(types, place, Some(self.old), Some(self.config)).unwrap_or_default();
-        let reach = self.schema.reach(&self.who.subresource);
+        let reach = self.schema.writable_fields(&self.who.subresource);
         let set = reach.filter(walk::paths_of(types, place, self.config));
-        let parse = |entry: &Value| entries::set_of(entry).map_err(Refused::Broken);
+        let parse = |entry: &Value| entries::set_of(entry).map_err(ApplyFailure::Broken);
         let mut last = None;
         let mut sets: Vec<(Identity, Set)> = Vec::with_capacity(list.len() + 1);
         for entry in &list {
             let parsed = parse(entry)?;
-            if self.who.is(entry) {
+            if self.who.matches(entry) {
                 last = Some((Str::from(entry.str_at(&["apiVersion"])), parsed));
             } else {
                 sets.push((Identity::of(entry), parsed));
@@ -156,7 +160,8 @@ impl Job<'_> {
                 let mut owned = BTreeMap::from([(own, set.clone())]);
                 for (who, theirs) in &sets {
                     // Versions that are not served are read as the request's version.
-                    let version = self.schema.other(own, &who.api_version).map_or(own, |_| who.api_version.as_str());
+                    let version =
+                        self.schema.other_version(own, &who.api_version).map_or(own, |_| who.api_version.as_str());
                     let together = owned.remove(version).unwrap_or_default().union(theirs);
                     owned.insert(version, together);
                 }
@@ -165,19 +170,19 @@ impl Job<'_> {
             _ => merged,
         };
         let mut changes = Changes::new(self.schema, own, &self.who.subresource, self.old, &merged);
-        let mut conflicts: Found = Vec::new();
+        let mut conflicts: ConflictsByManager = Vec::new();
         sets.sort_by_cached_key(|(who, _)| who.sort_key());
         for (who, have) in &sets {
-            let taken = &changes.seen_by(&who.api_version).taken;
+            let taken = &changes.in_version(&who.api_version).taken;
             conflicts.push((who.clone(), have.intersection(taken)));
         }
         if !force && conflicts.iter().any(|(_, set)| !set.is_empty()) {
-            return Err(Refused::Conflicts(conflicts));
+            return Err(ApplyFailure::Conflicts(conflicts));
         }
         list.retain_mut(|entry| {
-            let Change { removed, taken } = changes.seen_by(entry.str_at(&["apiVersion"]));
-            if self.who.is(entry)
-                || (!taken.touches(entries::fields(entry)) && !removed.touches(entries::fields(entry)))
+            let Change { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
+            if self.who.matches(entry)
+                || (!taken.intersects(entries::fields(entry)) && !removed.intersects(entries::fields(entry)))
             {
                 return true;
             }
@@ -189,7 +194,7 @@ impl Job<'_> {
         let set = set.difference(&reset::STRIPPED);
         // As in Kubernetes, an apply that changes nothing sets no time. A new manager of the object then has none.
         let changed = merged != *self.old;
-        let position = list.iter().position(|e| self.who.is(e));
+        let position = list.iter().position(|e| self.who.matches(e));
         match (set.is_empty(), position) {
             (true, Some(at)) => {
                 list.remove(at);
@@ -215,44 +220,44 @@ impl Job<'_> {
     /// API version.
     fn prune(&self, merged: Value, (version, last): (&str, &Set), owned: &BTreeMap<&str, Set>) -> Value {
         let own = self.who.api_version.as_str();
-        let version = self.schema.other(own, version).map_or(own, |_| version);
-        let before = self.seen(own, version, merged.clone());
-        let last = before.named(last);
+        let version = self.schema.other_version(own, version).map_or(own, |_| version);
+        let before = self.convert(own, version, merged.clone());
+        let last = before.with_named_fields(last);
         let mut pruned = (version, before.without(&last));
         // Add back the fields that others, or this configuration, own ...
         for (at, owned) in owned {
-            let all = self.seen(own, at, merged.clone());
-            let left = self.seen(pruned.0, at, pruned.1);
-            let gone = all.paths().difference(&left.paths().union(&all.named(owned)));
+            let all = self.convert(own, at, merged.clone());
+            let left = self.convert(pruned.0, at, pruned.1);
+            let gone = all.paths().difference(&left.paths().union(&all.with_named_fields(owned)));
             pruned = (*at, all.without(&gone));
         }
         // ... and those below a removed field that were never applied.
-        let left = self.seen(pruned.0, version, pruned.1);
+        let left = self.convert(pruned.0, version, pruned.1);
         let gone = before.paths().difference(&left.paths()).intersection(&last);
         self.schema.convert(before.without(&gone), version, own)
     }
 
     /// Convert an object from version `from` to version `to`.
-    fn seen(&self, from: &str, to: &str, object: Value) -> Seen<'_> {
-        let schema = self.schema.other(&self.who.api_version, to).map_or(self.schema, |(schema, _)| schema);
-        Seen { types: schema.types, place: schema.place(), object: self.schema.convert(object, from, to) }
+    fn convert(&self, from: &str, to: &str, object: Value) -> TypedObject<'_> {
+        let schema = self.schema.other_version(&self.who.api_version, to).map_or(self.schema, |(schema, _)| schema);
+        TypedObject { types: schema.types, place: schema.root_type(), object: self.schema.convert(object, from, to) }
     }
 }
 
 /// An object and its schema.
-struct Seen<'a> {
+struct TypedObject<'a> {
     types: &'a TypeTable,
-    place: Place<'a>,
+    place: TypeRef<'a>,
     object: Value,
 }
 
-impl Seen<'_> {
-    fn named(&self, set: &Set) -> Set {
+impl TypedObject<'_> {
+    fn with_named_fields(&self, set: &Set) -> Set {
         walk::with_named_fields(self.types, self.place, set)
     }
 
     fn paths(&self) -> Set {
-        self.named(&walk::paths_of(self.types, self.place, &self.object))
+        self.with_named_fields(&walk::paths_of(self.types, self.place, &self.object))
     }
 
     fn without(&self, gone: &Set) -> Value {
@@ -260,15 +265,15 @@ impl Seen<'_> {
     }
 }
 
-fn refusal(conflicts: Found) -> ApplyError {
+fn conflict_error(conflicts: ConflictsByManager) -> ApplyError {
     let (mut causes, mut lines) = (Vec::new(), Vec::new());
     let (mut count, mut bytes) = (0, 0);
     for (who, set) in &conflicts {
-        let mut heading = Some(format!("conflicts with {}:", who.shown()));
+        let mut heading = Some(format!("conflicts with {}:", who.describe()));
         set.for_each_path(&mut |path| {
             count += 1;
             if bytes < LISTED_BYTES_MAX {
-                let cause = Conflict { field: shown(path), message: format!("conflict with {}", who.shown()) };
+                let cause = Conflict { field: format_path(path), message: format!("conflict with {}", who.describe()) };
                 bytes += cause.field.len() + cause.message.len();
                 lines.extend(heading.take().into_iter().chain([format!("- {}", cause.field)]));
                 causes.push(cause);
@@ -285,7 +290,7 @@ fn refusal(conflicts: Found) -> ApplyError {
 /// The fields that kubectl's client-side apply wrote and that the object still has. This apply may take those paths
 /// from the old manager without force.
 fn allowed_by_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) -> Option<Set> {
-    let (types, place) = (schema.types, schema.place());
+    let (types, place) = (schema.types, schema.root_type());
     let text = live.path(&["metadata", "annotations", LAST_APPLIED])?.as_str()?;
     let last = json::parse(text.as_bytes()).ok()?.value;
     let fits = last.str_at(&["apiVersion"]) == api_version && walk::check(types, place, &last, false).is_empty();

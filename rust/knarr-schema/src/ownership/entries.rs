@@ -13,7 +13,7 @@ use super::set::Set;
 
 /// The maximum number of Update entries per object; older ones are merged (kube-apiserver's DefaultMaxUpdateManagers).
 pub const UPDATE_MANAGERS_MAX: usize = 10;
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_MANAGER: &str = "ancient-changes";
 
 /// Who owns an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Identity {
         (&self.manager, self.apply, &self.subresource, version)
     }
 
-    pub fn is(&self, entry: &Value) -> bool {
+    pub fn matches(&self, entry: &Value) -> bool {
         let text = |name: &str| entry.get(name).and_then(Value::as_str).unwrap_or_default();
         text("manager") == self.manager
             && (text("operation") == "Apply") == self.apply
@@ -63,7 +63,7 @@ impl Identity {
     }
 
     /// The text in conflicts: `"kubectl" with subresource "scale" using apps/v1`.
-    pub fn shown(&self) -> String {
+    pub fn describe(&self) -> String {
         let mut out = crate::error::quote(&self.manager);
         if !self.subresource.is_empty() {
             out.push_str(&format!(" with subresource {}", crate::error::quote(&self.subresource)));
@@ -172,7 +172,7 @@ pub(super) fn sort(list: &mut [Value]) {
 }
 
 /// Merges the oldest update entries into one per version, until at most [`UPDATE_MANAGERS_MAX`] are left.
-pub(super) fn cap(list: &mut Vec<Value>) {
+pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
     let updates = |list: &[Value]| list.iter().filter(|e| !Identity::of(e).apply).count();
     let mut length = updates(list);
     if length <= UPDATE_MANAGERS_MAX {
@@ -204,7 +204,7 @@ pub(super) fn cap(list: &mut Vec<Value>) {
         };
         let bucket = buckets.entry(version).or_insert_with(|| {
             let who = Identity {
-                manager: ANCIENT.into(),
+                manager: ANCIENT_MANAGER.into(),
                 apply: false,
                 api_version: version.into(),
                 subresource: Str::default(),

@@ -91,7 +91,7 @@ impl std::error::Error for ApplyError {}
 /// the request.
 const LISTED_BYTES_MAX: usize = 256 << 10;
 
-const MANAGED: &[&str] = &["metadata", "managedFields"];
+const MANAGED_FIELDS: &[&str] = &["metadata", "managedFields"];
 
 /// Update the managedFields of `new` after a create (`live` is None), or after an update or patch other than apply.
 ///
@@ -99,8 +99,8 @@ const MANAGED: &[&str] = &["metadata", "managedFields"];
 /// subresource. An empty list, or one empty entry, removes all owners. Never fails, like in Kubernetes.
 pub fn update(schema: Schema<'_>, live: Option<&Value>, new: Value, manager: &Manager, now: WallTime) -> Value {
     let mut new = new;
-    let given = new.remove_path(MANAGED);
-    let known = live.and_then(|l| l.path(MANAGED)).and_then(Value::as_list);
+    let given = new.remove_path(MANAGED_FIELDS);
+    let known = live.and_then(|l| l.path(MANAGED_FIELDS)).and_then(Value::as_list);
     // A new object is compared with Go's zero object, which already contains structs. Therefore nobody owns `spec`
     // itself.
     let empty = if live.is_none() { schema.zero() } else { Value::Null };
@@ -109,29 +109,29 @@ pub fn update(schema: Schema<'_>, live: Option<&Value>, new: Value, manager: &Ma
     // Tracking starts at creation. An object without owners is not tracked until somebody applies it.
     let creating = old.str_at(&["metadata", "uid"]).is_empty();
     if !list.is_empty() || creating {
-        take(schema, old, &new, &manager.identity(false), &mut list, now);
-        entries::cap(&mut list);
+        take_ownership(schema, old, &new, &manager.identity(false), &mut list, now);
+        entries::cap_update_managers(&mut list);
         entries::sort(&mut list);
     }
-    put(&mut new, list);
+    set_managed_fields(&mut new, list);
     new
 }
 
 /// Make the writer the owner of all differences between `old` and `new`, and remove them from the others. Entries
 /// without fields are removed.
-fn take(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, list: &mut Vec<Value>, now: WallTime) {
+fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, list: &mut Vec<Value>, now: WallTime) {
     let mut changes = Changes::new(schema, &who.api_version, &who.subresource, old, new);
     let alone = list.is_empty();
     let mut taken_set = if alone { std::mem::take(&mut changes.own.taken) } else { changes.own.taken.clone() };
     taken_set.subtract(&reset::STRIPPED);
     list.retain_mut(|entry| {
-        let Change { removed, taken } = changes.seen_by(entry.str_at(&["apiVersion"]));
+        let Change { removed, taken } = changes.in_version(entry.str_at(&["apiVersion"]));
         let raw = entries::fields(entry);
-        let own = who.is(entry);
-        if own && taken_set.inside(raw) && !removed.touches(raw) {
+        let own = who.matches(entry);
+        if own && taken_set.is_subset_of(raw) && !removed.intersects(raw) {
             return true;
         }
-        if !own && !taken.touches(raw) && !removed.touches(raw) {
+        if !own && !taken.intersects(raw) && !removed.intersects(raw) {
             return true;
         }
         let Ok(set) = entries::set_of(entry) else { return false };
@@ -146,7 +146,7 @@ fn take(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, list: &mut
     // The entries of a scale are the parent's, converted through the Scale object, and lose their time in the
     // conversion.
     let time = (who.subresource != "scale").then_some(now);
-    match (list.iter_mut().find(|e| who.is(e)), time) {
+    match (list.iter_mut().find(|e| who.matches(e)), time) {
         (Some(entry), Some(now)) => entries::set_time(entry, now),
         (Some(_), None) => {}
         (None, time) => list.push(who.entry(time, taken_set.to_value())),
@@ -155,10 +155,10 @@ fn take(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, list: &mut
 
 /// [`walk::compare`] for two objects without their managedFields.
 fn compare_objects(schema: Schema<'_>, old: &Value, new: &Value) -> walk::Difference {
-    let mut diff = walk::compare(schema.types, schema.place(), old, new);
-    if old.path(MANAGED) != new.path(MANAGED) {
+    let mut diff = walk::compare(schema.types, schema.root_type(), old, new);
+    if old.path(MANAGED_FIELDS) != new.path(MANAGED_FIELDS) {
         let mut managed = Set::default();
-        managed.insert(&MANAGED.iter().map(|p| set::Element::field(p)).collect::<Vec<_>>());
+        managed.insert(&MANAGED_FIELDS.iter().map(|p| set::Element::field(p)).collect::<Vec<_>>());
         diff.removed = diff.removed.without(&managed);
         diff.taken = diff.taken.without(&managed);
     }
@@ -180,16 +180,18 @@ fn starting_entries(given: Option<Value>, known: Option<&[Value]>, is_subresourc
     entries::decode(&given).unwrap_or_else(|_| from_live())
 }
 
-fn put(object: &mut Value, list: Vec<Value>) {
+fn set_managed_fields(object: &mut Value, list: Vec<Value>) {
     if !list.is_empty() {
-        object.set_path(MANAGED, Value::List(list));
+        object.set_path(MANAGED_FIELDS, Value::List(list));
     }
 }
 
 /// Restore the old timestamps if nothing else changed, because a write that changes nothing must not create a new
 /// revision. Source: apiserver `handlers/fieldmanager/equality.go`.
 pub fn keep_times_if_same(live: &Value, new: &mut Value) {
-    let (Some(Value::List(old)), Some(Value::List(now))) = (live.path(MANAGED), new.path(MANAGED)) else { return };
+    let (Some(Value::List(old)), Some(Value::List(now))) = (live.path(MANAGED_FIELDS), new.path(MANAGED_FIELDS)) else {
+        return;
+    };
     let same_but_time = |a: &Value, b: &Value| match (a.as_map(), b.as_map()) {
         (Some(a), Some(b)) => {
             let plain = |m: &knarr_value::Map| m.iter().filter(|(k, _)| *k != "time").count();
@@ -201,9 +203,9 @@ pub fn keep_times_if_same(live: &Value, new: &mut Value) {
         return;
     }
     let restored = Value::List(old.clone());
-    let changed = new.path_mut(MANAGED).map(|slot| std::mem::replace(slot, restored));
+    let changed = new.path_mut(MANAGED_FIELDS).map(|slot| std::mem::replace(slot, restored));
     if live != new
-        && let (Some(slot), Some(changed)) = (new.path_mut(MANAGED), changed)
+        && let (Some(slot), Some(changed)) = (new.path_mut(MANAGED_FIELDS), changed)
     {
         *slot = changed;
     }

@@ -38,18 +38,18 @@ pub(super) static STRIPPED: LazyLock<Set> = LazyLock::new(|| {
 });
 
 /// Which fields a write through this subresource can change.
-pub(super) enum Reach {
+pub(super) enum WritableFields {
     All,
     AllBut(&'static Set),
     Only(&'static Set),
 }
 
-impl Reach {
+impl WritableFields {
     pub fn filter(&self, paths: Set) -> Set {
         match self {
-            Reach::All => paths,
-            Reach::AllBut(reset) => paths.without(reset),
-            Reach::Only(kept) => paths.within(kept),
+            WritableFields::All => paths,
+            WritableFields::AllBut(reset) => paths.without(reset),
+            WritableFields::Only(kept) => paths.restrict_to(kept),
         }
     }
 }
@@ -68,25 +68,25 @@ sets! {
 }
 
 /// The fields of a custom kind that a write can change. `status` says whether it has a status subresource.
-pub(super) fn reach_of_custom(status: bool, subresource: &str) -> Reach {
+pub(super) fn writable_custom_fields(status: bool, subresource: &str) -> WritableFields {
     match subresource {
-        "status" => Reach::AllBut(&SPEC),
-        "" if status => Reach::AllBut(&STATUS),
-        _ => Reach::All,
+        "status" => WritableFields::AllBut(&SPEC),
+        "" if status => WritableFields::AllBut(&STATUS),
+        _ => WritableFields::All,
     }
 }
 
 /// The fields that a write through a subresource can change (empty: the object itself).
-pub(super) fn reach(ty: &Type, subresource: &str) -> Reach {
+pub(super) fn writable_fields(ty: &Type, subresource: &str) -> WritableFields {
     let kind = ty.name.rsplit('.').next().unwrap_or_default();
     match (kind, subresource) {
-        ("Pod", "status") => Reach::AllBut(&POD_STATUS),
-        ("Pod", "ephemeralcontainers") => Reach::Only(&EPHEMERAL),
-        ("Pod", "resize") => Reach::Only(&RESIZE),
-        ("Deployment", "status") => Reach::AllBut(&DEPLOYMENT_STATUS),
-        (_, "status") if ty.field("spec").is_some() => Reach::AllBut(&SPEC),
-        (_, "status") => Reach::Only(&STATUS),
-        (_, "" | "finalize") if ty.field("status").is_some() => Reach::AllBut(&STATUS),
-        _ => Reach::All,
+        ("Pod", "status") => WritableFields::AllBut(&POD_STATUS),
+        ("Pod", "ephemeralcontainers") => WritableFields::Only(&EPHEMERAL),
+        ("Pod", "resize") => WritableFields::Only(&RESIZE),
+        ("Deployment", "status") => WritableFields::AllBut(&DEPLOYMENT_STATUS),
+        (_, "status") if ty.field("spec").is_some() => WritableFields::AllBut(&SPEC),
+        (_, "status") => WritableFields::Only(&STATUS),
+        (_, "" | "finalize") if ty.field("status").is_some() => WritableFields::AllBut(&STATUS),
+        _ => WritableFields::All,
     }
 }

@@ -32,8 +32,8 @@ impl Ord for Element {
     fn cmp(&self, other: &Element) -> Ordering {
         match (self, other) {
             (Element::Field(a), Element::Field(b)) => a.cmp(b),
-            (Element::Key(a), Element::Key(b)) => order_keys(a, b),
-            (Element::Value(a), Element::Value(b)) => order_values(a, b),
+            (Element::Key(a), Element::Key(b)) => compare_keys(a, b),
+            (Element::Value(a), Element::Value(b)) => compare_values(a, b),
             (Element::Index(a), Element::Index(b)) => a.cmp(b),
             (a, b) => a.rank().cmp(&b.rank()),
         }
@@ -69,7 +69,7 @@ impl Element {
     }
 
     /// The form in FieldsV1: `f:replicas`, `k:{"port":80}`, `v:"x"`, `i:0`.
-    pub fn wire(&self) -> Str {
+    pub fn encode(&self) -> Str {
         let mut out = Str::default();
         match self {
             Element::Field(name) => {
@@ -116,14 +116,14 @@ impl Element {
     }
 
     /// The form in messages: `.replicas`, `[port=80]`, `[="x"]`, `[0]`.
-    pub fn shown(&self) -> String {
+    pub fn describe(&self) -> String {
         match self {
             Element::Field(name) => format!(".{name}"),
             Element::Key(fields) => {
-                let fields: Vec<String> = fields.iter().map(|(k, v)| format!("{k}={}", shown_value(v))).collect();
+                let fields: Vec<String> = fields.iter().map(|(k, v)| format!("{k}={}", format_value(v))).collect();
                 format!("[{}]", fields.join(","))
             }
-            Element::Value(value) => format!("[={}]", shown_value(value)),
+            Element::Value(value) => format!("[={}]", format_value(value)),
             Element::Index(i) => format!("[{i}]"),
         }
     }
@@ -133,7 +133,7 @@ fn text(value: &Value) -> String {
     String::from_utf8_lossy(&json::to_vec(value)).into_owned()
 }
 
-fn shown_value(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::Str(s) => crate::error::quote(s),
         Value::Null => "null".into(),
@@ -141,9 +141,9 @@ fn shown_value(value: &Value) -> String {
     }
 }
 
-fn order_keys(a: &[(Str, Value)], b: &[(Str, Value)]) -> Ordering {
+fn compare_keys(a: &[(Str, Value)], b: &[(Str, Value)]) -> Ordering {
     for (x, y) in a.iter().zip(b) {
-        let by = x.0.cmp(&y.0).then_with(|| order_values(&x.1, &y.1));
+        let by = x.0.cmp(&y.0).then_with(|| compare_values(&x.1, &y.1));
         if by != Ordering::Equal {
             return by;
         }
@@ -152,7 +152,7 @@ fn order_keys(a: &[(Str, Value)], b: &[(Str, Value)]) -> Ordering {
 }
 
 /// Orders values by type first: numbers, strings, booleans, lists, maps, null.
-fn order_values(a: &Value, b: &Value) -> Ordering {
+fn compare_values(a: &Value, b: &Value) -> Ordering {
     let rank = |v: &Value| match v {
         Value::Int(_) | Value::Float(_) => 0,
         Value::Str(_) => 1,
@@ -170,7 +170,7 @@ fn order_values(a: &Value, b: &Value) -> Ordering {
         (Value::Str(x), Value::Str(y)) => x.cmp(y),
         (Value::Bool(x), Value::Bool(y)) => x.cmp(y),
         (Value::List(x), Value::List(y)) => {
-            let by = x.iter().zip(y).map(|(x, y)| order_values(x, y)).find(|o| *o != Ordering::Equal);
+            let by = x.iter().zip(y).map(|(x, y)| compare_values(x, y)).find(|o| *o != Ordering::Equal);
             by.unwrap_or_else(|| x.len().cmp(&y.len()))
         }
         (Value::Map(_), Value::Map(_)) => text(a).cmp(&text(b)),
@@ -227,13 +227,13 @@ impl Set {
         }
     }
 
-    fn rebuilt(&self, keep: impl Fn(&Element, &Node) -> Node) -> Set {
+    fn map_nodes(&self, keep: impl Fn(&Element, &Node) -> Node) -> Set {
         let nodes = self.0.iter().map(|(e, n)| (e.clone(), keep(e, n)));
         Set(nodes.filter(|(_, n)| n.member || !n.below.0.is_empty()).collect())
     }
 
     pub fn intersection(&self, other: &Set) -> Set {
-        self.rebuilt(|e, n| match other.get(e) {
+        self.map_nodes(|e, n| match other.get(e) {
             Some(o) => Node { member: n.member && o.member, below: n.below.intersection(&o.below) },
             None => Node::default(),
         })
@@ -248,7 +248,7 @@ impl Set {
 
     /// Removes the members of `other`, but keeps what is below them.
     pub(super) fn subtract(&mut self, other: &Set) {
-        self.change(other, |node, gone| {
+        self.update_common(other, |node, gone| {
             node.member &= !gone.member;
             node.below.subtract(&gone.below);
         });
@@ -256,19 +256,19 @@ impl Set {
 
     /// Removes the members of `other` and everything below them.
     pub fn without(mut self, other: &Set) -> Set {
-        self.cut(other);
+        self.remove_subtrees(other);
         self
     }
 
-    fn cut(&mut self, other: &Set) {
-        self.change(other, |node, gone| match gone.member {
+    fn remove_subtrees(&mut self, other: &Set) {
+        self.update_common(other, |node, gone| match gone.member {
             true => *node = Node::default(),
-            false => node.below.cut(&gone.below),
+            false => node.below.remove_subtrees(&gone.below),
         });
     }
 
     /// Changes the nodes that both sets have, and removes those that become empty.
-    fn change(&mut self, other: &Set, change: impl Fn(&mut Node, &Node)) {
+    fn update_common(&mut self, other: &Set, change: impl Fn(&mut Node, &Node)) {
         for (element, theirs) in &other.0 {
             let Some(node) = self.0.get_mut(element) else { continue };
             change(node, theirs);
@@ -279,10 +279,10 @@ impl Set {
     }
 
     /// Keeps only members of `other` and what is below them.
-    pub fn within(&self, other: &Set) -> Set {
-        self.rebuilt(|e, n| match other.get(e) {
+    pub fn restrict_to(&self, other: &Set) -> Set {
+        self.map_nodes(|e, n| match other.get(e) {
             Some(o) if o.member => n.clone(),
-            Some(o) => Node { member: false, below: n.below.within(&o.below) },
+            Some(o) => Node { member: false, below: n.below.restrict_to(&o.below) },
             None => Node::default(),
         })
     }
@@ -323,7 +323,7 @@ impl Set {
                 }
                 (false, true) => continue,
             };
-            map.insert(element.wire(), below);
+            map.insert(element.encode(), below);
         }
         Value::Map(map)
     }
@@ -350,8 +350,8 @@ impl Set {
     }
 
     /// Whether any path of this set is in `raw` (FieldsV1), without parsing all of it.
-    pub fn touches(&self, raw: &Value) -> bool {
-        let hit = |node: &Node, r: &Value| (node.member && is_member(r)) || node.below.touches(r);
+    pub fn intersects(&self, raw: &Value) -> bool {
+        let hit = |node: &Node, r: &Value| (node.member && is_member(r)) || node.below.intersects(r);
         match raw.as_map() {
             // Iterate over the shorter side: with a thousand owners of one field each, this avoids a thousand look-ups
             // per owner.
@@ -359,14 +359,14 @@ impl Set {
                 let element = Element::parse(wire).ok().flatten();
                 element.and_then(|element| self.get(&element)).is_some_and(|node| hit(node, r))
             }),
-            _ => self.0.iter().any(|(element, node)| raw.get(&element.wire()).is_some_and(|r| hit(node, r))),
+            _ => self.0.iter().any(|(element, node)| raw.get(&element.encode()).is_some_and(|r| hit(node, r))),
         }
     }
 
     /// Whether every path of this set is in `raw` (FieldsV1), without parsing all of it.
-    pub fn inside(&self, raw: &Value) -> bool {
+    pub fn is_subset_of(&self, raw: &Value) -> bool {
         self.0.iter().all(|(element, node)| {
-            raw.get(&element.wire()).is_some_and(|r| (!node.member || is_member(r)) && node.below.inside(r))
+            raw.get(&element.encode()).is_some_and(|r| (!node.member || is_member(r)) && node.below.is_subset_of(r))
         })
     }
 }
@@ -376,6 +376,6 @@ fn is_member(raw: &Value) -> bool {
 }
 
 /// A path in the format of messages.
-pub fn shown(path: &[&Element]) -> String {
-    path.iter().map(|element| element.shown()).collect()
+pub fn format_path(path: &[&Element]) -> String {
+    path.iter().map(|element| element.describe()).collect()
 }

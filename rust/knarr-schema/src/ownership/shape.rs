@@ -7,11 +7,11 @@ use knarr_value::types::ListType;
 use knarr_value::{Field, Shape, Str, Type, TypeId, TypeTable, Value};
 
 use super::set::Element;
-use crate::custom::node::{Additional, Kind, List, Node};
+use crate::custom::node::{AdditionalProperties, Kind, List, Node};
 
 /// A reference to a part of the schema.
 #[derive(Clone, Copy)]
-pub(super) enum Place<'a> {
+pub(super) enum TypeRef<'a> {
     Field(&'a Field),
     Shape(&'a Shape),
     Type(TypeId),
@@ -25,8 +25,8 @@ pub(super) enum Place<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum Atom<'a> {
     Scalar(Scalar),
-    List { relation: Relation<'a>, element: Place<'a> },
-    Map { atomic: bool, fields: Fields<'a>, values: Place<'a> },
+    List { relation: Relation<'a>, element: TypeRef<'a> },
+    Map { atomic: bool, fields: Fields<'a>, values: TypeRef<'a> },
 }
 
 /// The declared entries of a map.
@@ -40,11 +40,11 @@ pub(super) enum Fields<'a> {
 
 impl<'a> Fields<'a> {
     /// Whether an entry is a declared field.
-    pub fn declare(self, key: &str) -> bool {
+    pub fn contains(self, key: &str) -> bool {
         match self {
             Fields::None => false,
             Fields::Type(ty) => ty.field(key).is_some(),
-            Fields::Node(node, _) => node.property(key).is_some() || typical(node, key),
+            Fields::Node(node, _) => node.property(key).is_some() || is_resource_field(node, key),
         }
     }
 
@@ -63,8 +63,8 @@ impl<'a> Fields<'a> {
 }
 
 /// Whether the key is apiVersion, kind or metadata of a resource.
-fn typical(node: &Node, key: &str) -> bool {
-    node.embedded && crate::custom::prune::is_typical(key)
+fn is_resource_field(node: &Node, key: &str) -> bool {
+    node.embedded && crate::custom::prune::is_resource_field(key)
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,54 +82,54 @@ pub(super) enum Relation<'a> {
     Keys(&'a [Str]),
 }
 
-impl<'a> Place<'a> {
+impl<'a> TypeRef<'a> {
     /// Resolves the type. Without a schema, it is deduced from the value.
     pub fn atom(self, types: &'a TypeTable, value: Option<&Value>) -> Atom<'a> {
         match self {
-            Place::Field(field) => match &field.shape {
+            TypeRef::Field(field) => match &field.shape {
                 Shape::List(inner) => {
                     let relation = match field.list {
                         ListType::None | ListType::Atomic => Relation::Atomic,
                         ListType::Set => Relation::Set,
                         ListType::Map => Relation::Keys(&field.keys),
                     };
-                    Atom::List { relation, element: Place::Shape(inner) }
+                    Atom::List { relation, element: TypeRef::Shape(inner) }
                 }
                 Shape::Map(inner) => {
-                    Atom::Map { atomic: field.map_atomic, fields: Fields::None, values: Place::Shape(inner) }
+                    Atom::Map { atomic: field.map_atomic, fields: Fields::None, values: TypeRef::Shape(inner) }
                 }
-                Shape::Struct(id) => of_type(types, *id, field.map_atomic),
-                other => Place::Shape(other).atom(types, value),
+                Shape::Struct(id) => resolve_type(types, *id, field.map_atomic),
+                other => TypeRef::Shape(other).atom(types, value),
             },
-            Place::Type(id) => of_type(types, id, false),
-            Place::Shape(shape) => match shape {
+            TypeRef::Type(id) => resolve_type(types, id, false),
+            TypeRef::Shape(shape) => match shape {
                 Shape::Str | Shape::Bytes => Atom::Scalar(Scalar::Text),
                 Shape::Int32 | Shape::Int64 | Shape::Double => Atom::Scalar(Scalar::Number),
                 Shape::Bool => Atom::Scalar(Scalar::Boolean),
                 Shape::Time | Shape::MicroTime | Shape::Quantity | Shape::IntOrString => Atom::Scalar(Scalar::Untyped),
-                Shape::Struct(id) => of_type(types, *id, false),
-                Shape::List(inner) => Atom::List { relation: Relation::Atomic, element: Place::Shape(inner) },
-                Shape::Map(inner) => Atom::Map { atomic: false, fields: Fields::None, values: Place::Shape(inner) },
-                _ => Place::Deduced.atom(types, value),
+                Shape::Struct(id) => resolve_type(types, *id, false),
+                Shape::List(inner) => Atom::List { relation: Relation::Atomic, element: TypeRef::Shape(inner) },
+                Shape::Map(inner) => Atom::Map { atomic: false, fields: Fields::None, values: TypeRef::Shape(inner) },
+                _ => TypeRef::Deduced.atom(types, value),
             },
-            Place::Node(node, meta) => of_node(node, meta, value),
-            Place::Deduced => match value {
-                Some(Value::List(_)) => Atom::List { relation: Relation::Atomic, element: Place::Deduced },
+            TypeRef::Node(node, meta) => resolve_node(node, meta, value),
+            TypeRef::Deduced => match value {
+                Some(Value::List(_)) => Atom::List { relation: Relation::Atomic, element: TypeRef::Deduced },
                 Some(Value::Map(_)) | None | Some(Value::Null) => {
-                    Atom::Map { atomic: false, fields: Fields::None, values: Place::Deduced }
+                    Atom::Map { atomic: false, fields: Fields::None, values: TypeRef::Deduced }
                 }
                 Some(_) => Atom::Scalar(Scalar::Untyped),
             },
         }
     }
 
-    pub fn deduced(self) -> bool {
+    pub fn is_deduced(self) -> bool {
         let shape = match self {
-            Place::Deduced => return true,
-            Place::Type(_) => return false,
-            Place::Node(node, _) => return node.kind == Kind::Any,
-            Place::Field(f) => &f.shape,
-            Place::Shape(s) => s,
+            TypeRef::Deduced => return true,
+            TypeRef::Type(_) => return false,
+            TypeRef::Node(node, _) => return node.kind == Kind::Any,
+            TypeRef::Field(f) => &f.shape,
+            TypeRef::Shape(s) => s,
         };
         matches!(
             shape,
@@ -138,14 +138,14 @@ impl<'a> Place<'a> {
     }
 }
 
-fn of_type(types: &TypeTable, id: TypeId, atomic: bool) -> Atom<'_> {
+fn resolve_type(types: &TypeTable, id: TypeId, atomic: bool) -> Atom<'_> {
     let ty = types.get(id);
-    Atom::Map { atomic: atomic || ty.atomic, fields: Fields::Type(ty), values: Place::Deduced }
+    Atom::Map { atomic: atomic || ty.atomic, fields: Fields::Type(ty), values: TypeRef::Deduced }
 }
 
 /// A part of a custom object. Source: kube-openapi `schemaconv`.
-fn of_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Atom<'a> {
-    let element = node.items.as_deref().map_or(Place::Deduced, |items| Place::Node(items, meta));
+fn resolve_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Atom<'a> {
+    let element = node.items.as_deref().map_or(TypeRef::Deduced, |items| TypeRef::Node(items, meta));
     let list = || {
         let relation = match &node.list {
             List::Atomic => Relation::Atomic,
@@ -157,10 +157,10 @@ fn of_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Atom<'a> 
     match node.kind {
         Kind::Any => match value {
             Some(Value::List(_)) => list(),
-            Some(Value::Map(_) | Value::Null) | None => of_object(node, meta),
+            Some(Value::Map(_) | Value::Null) | None => resolve_object(node, meta),
             Some(_) => Atom::Scalar(Scalar::Untyped),
         },
-        Kind::Object => of_object(node, meta),
+        Kind::Object => resolve_object(node, meta),
         Kind::Array => list(),
         Kind::String if node.plain_text => Atom::Scalar(Scalar::Text),
         Kind::String => Atom::Scalar(Scalar::Untyped),
@@ -169,33 +169,35 @@ fn of_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Atom<'a> 
     }
 }
 
-fn of_object(node: &Node, meta: TypeId) -> Atom<'_> {
-    Atom::Map { atomic: node.atomic, fields: Fields::Node(node, meta), values: Place::Deduced }
+fn resolve_object(node: &Node, meta: TypeId) -> Atom<'_> {
+    Atom::Map { atomic: node.atomic, fields: Fields::Node(node, meta), values: TypeRef::Deduced }
 }
 
 /// The schema of a map's entry; `None` if there is no such field.
-pub(super) fn entry<'a>(fields: Fields<'a>, values: Place<'a>, key: &str) -> Option<Place<'a>> {
+pub(super) fn entry_type<'a>(fields: Fields<'a>, values: TypeRef<'a>, key: &str) -> Option<TypeRef<'a>> {
     match fields {
         Fields::None => Some(values),
-        Fields::Type(ty) => ty.field(key).map(Place::Field),
-        Fields::Node(node, meta) if typical(node, key) => {
-            Some(if key == "metadata" { Place::Type(meta) } else { Place::Shape(&Shape::Str) })
+        Fields::Type(ty) => ty.field(key).map(TypeRef::Field),
+        Fields::Node(node, meta) if is_resource_field(node, key) => {
+            Some(if key == "metadata" { TypeRef::Type(meta) } else { TypeRef::Shape(&Shape::Str) })
         }
         Fields::Node(node, meta) => match (node.property(key), &node.additional) {
-            (Some(below), _) => Some(Place::Node(below, meta)),
-            (None, Additional::Schema(below)) => Some(Place::Node(below, meta)),
-            (None, Additional::Allowed(true)) => Some(Place::Deduced),
-            (None, Additional::Allowed(false)) => None,
-            (None, Additional::Unset) => (node.open || node.properties.is_empty()).then_some(Place::Deduced),
+            (Some(below), _) => Some(TypeRef::Node(below, meta)),
+            (None, AdditionalProperties::Schema(below)) => Some(TypeRef::Node(below, meta)),
+            (None, AdditionalProperties::Allowed(true)) => Some(TypeRef::Deduced),
+            (None, AdditionalProperties::Allowed(false)) => None,
+            (None, AdditionalProperties::Unset) => {
+                (node.open || node.properties.is_empty()).then_some(TypeRef::Deduced)
+            }
         },
     }
 }
 
 /// The path element of a list's item. Errors have structured-merge-diff's texts.
-pub(super) fn item(
+pub(super) fn item_element(
     types: &TypeTable,
     relation: Relation<'_>,
-    element: Place<'_>,
+    element: TypeRef<'_>,
     value: &Value,
 ) -> Result<Element, String> {
     match relation {

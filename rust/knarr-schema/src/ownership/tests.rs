@@ -8,7 +8,7 @@ use knarr_base::WallTime;
 use knarr_value::{Map, TypeId, TypeTable, Value, json};
 use proptest::prelude::*;
 
-use super::shape::Place;
+use super::shape::TypeRef;
 use super::*;
 use crate::patch;
 
@@ -31,7 +31,7 @@ fn type_of(object: &Value) -> TypeId {
 }
 
 fn managed(object: &Value) -> Value {
-    object.path(MANAGED).cloned().unwrap_or_default()
+    object.path(MANAGED_FIELDS).cloned().unwrap_or_default()
 }
 
 /// The entries, with each time replaced by whether it is unchanged.
@@ -44,7 +44,7 @@ fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value
         .iter()
         .map(|entry| {
             let who = Identity::of(entry);
-            let before = old.iter().find(|e| who.is(e)).and_then(|e| e.get("time"));
+            let before = old.iter().find(|e| who.matches(e)).and_then(|e| e.get("time"));
             let mark = match entry.get("time") {
                 None => "none",
                 time if time == before => "kept",
@@ -62,7 +62,7 @@ fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value
 
 fn bare(object: &Value) -> Value {
     let mut out = object.clone();
-    for path in [MANAGED, &["metadata", "resourceVersion"], &["metadata", "generation"]] {
+    for path in [MANAGED_FIELDS, &["metadata", "resourceVersion"], &["metadata", "generation"]] {
         out.remove_path(path);
     }
     without_empty(&mut out);
@@ -128,7 +128,7 @@ fn replay(step: &Step<'_>) {
         "create" => {
             assert_eq!(step.code(), 201, "{}: {}", step.title, step.answer());
             let mut new = step.answer().clone();
-            new.remove_path(MANAGED);
+            new.remove_path(MANAGED_FIELDS);
             // Admission plugins added it after the owners were computed.
             for added in ["tolerations", "priority", "preemptionPolicy"] {
                 new.remove_path(&["spec", added]);
@@ -181,7 +181,7 @@ fn replay_patch(step: &Step<'_>, live: &Value, op: &str) {
     if step.text("sub") == "scale" {
         // The patch is for a Scale. Its effect on the object belongs to the update.
         let mut new = step.answer().clone();
-        new.remove_path(MANAGED);
+        new.remove_path(MANAGED_FIELDS);
         step.same_owners(&update(Schema::new(&TYPES, id), Some(live), new, &step.manager(live), NOW));
         return;
     }
@@ -196,9 +196,9 @@ fn replay_patch(step: &Step<'_>, live: &Value, op: &str) {
             let (whole, part) = (bare(step.answer()), bare(&patched));
             assert!(covers(&whole, &part), "{}:\nmine   {part}\ntheirs {whole}", step.title);
             let mut new = step.answer().clone();
-            new.remove_path(MANAGED);
-            if let Some(given) = patched.path(MANAGED) {
-                new.set_path(MANAGED, given.clone());
+            new.remove_path(MANAGED_FIELDS);
+            if let Some(given) = patched.path(MANAGED_FIELDS) {
+                new.set_path(MANAGED_FIELDS, given.clone());
             }
             let mut mine = update(Schema::new(&TYPES, id), Some(live), new, &step.manager(live), NOW);
             if bare(&mine) == bare(live) {
@@ -210,7 +210,12 @@ fn replay_patch(step: &Step<'_>, live: &Value, op: &str) {
         Ok(_) => assert_eq!(step.code(), 422, "{}: {}", step.title, step.answer()),
         Err(error) => {
             let theirs = (step.code(), step.answer().str_at(&["reason"]), step.answer().str_at(&["message"]));
-            assert_eq!((i64::from(error.code()), error.reason(), error.answer().as_ref()), theirs, "{}", step.title);
+            assert_eq!(
+                (i64::from(error.code()), error.reason(), error.status_message().as_ref()),
+                theirs,
+                "{}",
+                step.title
+            );
         }
     }
 }
@@ -257,7 +262,7 @@ fn deployment() -> Value {
 #[test]
 fn fields_v1_is_canonical() {
     let object = deployment();
-    let set = walk::paths_of(&TYPES, Place::Type(type_of(&object)), &object).difference(&reset::STRIPPED);
+    let set = walk::paths_of(&TYPES, TypeRef::Type(type_of(&object)), &object).difference(&reset::STRIPPED);
     let text = String::from_utf8(json::to_vec(&set.to_value())).expect("UTF-8");
     assert_eq!(
         text,
@@ -340,8 +345,8 @@ proptest! {
         let left = apply(Schema::new(&TYPES, id), &both, &config_map(Value::Null), &me, false, NOW).expect("applied");
         let mut expected = config_map(theirs);
         let mut left_bare = left.clone();
-        expected.remove_path(MANAGED);
-        left_bare.remove_path(MANAGED);
+        expected.remove_path(MANAGED_FIELDS);
+        left_bare.remove_path(MANAGED_FIELDS);
         without_empty(&mut expected);
         without_empty(&mut left_bare);
         prop_assert_eq!(left_bare, expected);
@@ -354,19 +359,19 @@ proptest! {
         let mut object = deployment();
         object.set_path(&["metadata", "annotations"], value.clone());
         object.set_path(&["spec", "x"], value);
-        let set = walk::paths_of(&TYPES, Place::Type(type_of(&object)), &object);
+        let set = walk::paths_of(&TYPES, TypeRef::Type(type_of(&object)), &object);
         prop_assert_eq!(Set::from_value(&set.to_value()).expect("sound"), set);
     }
 
     #[test]
     fn set_algebra(a in any_json(), b in any_json()) {
-        let of = |v: &Value| walk::paths_of(&TYPES, Place::Deduced, v);
+        let of = |v: &Value| walk::paths_of(&TYPES, TypeRef::Deduced, v);
         let (a, b) = (of(&a), of(&b));
         prop_assert_eq!(a.difference(&b).union(&a.intersection(&b)), a.clone());
         prop_assert!(a.difference(&b).intersection(&b).is_empty());
         prop_assert_eq!(a.clone().union(&b), b.clone().union(&a));
-        prop_assert_eq!(a.touches(&b.to_value()), !a.intersection(&b).is_empty());
-        prop_assert_eq!(a.inside(&b.to_value()), a.difference(&b).is_empty());
+        prop_assert_eq!(a.intersects(&b.to_value()), !a.intersection(&b).is_empty());
+        prop_assert_eq!(a.is_subset_of(&b.to_value()), a.difference(&b).is_empty());
     }
 
     #[test]

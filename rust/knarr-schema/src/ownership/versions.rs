@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use knarr_value::{Map, Str, TypeId, TypeTable, Value};
 
 use super::compare_objects;
-use super::reset::{self, Reach};
+use super::reset::{self, WritableFields};
 use super::set::Set;
-use super::shape::Place;
+use super::shape::TypeRef;
 use crate::custom::Custom;
 
 /// The served versions of a kind.
@@ -46,10 +46,10 @@ impl<'a> Schema<'a> {
     }
 
     /// The type of the whole object.
-    pub(super) fn place(&self) -> Place<'a> {
+    pub(super) fn root_type(&self) -> TypeRef<'a> {
         match self.root {
-            Root::Type(id) => Place::Type(id),
-            Root::Custom(custom, _) => Place::Node(custom.root(), custom.meta()),
+            Root::Type(id) => TypeRef::Type(id),
+            Root::Custom(custom, _) => TypeRef::Node(custom.root(), custom.meta()),
         }
     }
 
@@ -70,10 +70,10 @@ impl<'a> Schema<'a> {
     }
 
     /// The fields that a write through a subresource can change.
-    pub(super) fn reach(&self, subresource: &str) -> Reach {
+    pub(super) fn writable_fields(&self, subresource: &str) -> WritableFields {
         match self.root {
-            Root::Type(id) => reset::reach(self.types.get(id), subresource),
-            Root::Custom(custom, _) => reset::reach_of_custom(custom.status, subresource),
+            Root::Type(id) => reset::writable_fields(self.types.get(id), subresource),
+            Root::Custom(custom, _) => reset::writable_custom_fields(custom.status, subresource),
         }
     }
 
@@ -83,7 +83,7 @@ impl<'a> Schema<'a> {
 
     /// The schema of a version other than `own`, and the conversion to it. None if the version is `own` or is not
     /// served.
-    pub(super) fn other(&self, own: &str, version: &str) -> Option<(Schema<'a>, &'a dyn Versions)> {
+    pub(super) fn other_version(&self, own: &str, version: &str) -> Option<(Schema<'a>, &'a dyn Versions)> {
         let versions = self.versions.filter(|_| own != version)?;
         let schema = versions.schema(version)?;
         Some((Self { versions: self.versions, ..schema }, versions))
@@ -91,7 +91,7 @@ impl<'a> Schema<'a> {
 
     /// Convert an object from version `from` to version `to`.
     pub(super) fn convert(&self, object: Value, from: &str, to: &str) -> Value {
-        match self.other(from, to) {
+        match self.other_version(from, to) {
             Some((_, versions)) => versions.convert(&object, from, to),
             None => object,
         }
@@ -119,22 +119,22 @@ pub(super) struct Changes<'a> {
 impl<'a> Changes<'a> {
     /// `version` is the API version of both objects.
     pub fn new(schema: Schema<'a>, version: &'a str, subresource: &'a str, old: &'a Value, new: &'a Value) -> Self {
-        let own = change(schema, subresource, old, new);
+        let own = compute_change(schema, subresource, old, new);
         Self { schema, version, subresource, old, new, own, others: BTreeMap::new() }
     }
 
     /// Returns the change as a manager of this API version sees it.
-    pub fn seen_by(&mut self, version: &str) -> &Change {
-        let Some((schema, versions)) = self.schema.other(self.version, version) else { return &self.own };
+    pub fn in_version(&mut self, version: &str) -> &Change {
+        let Some((schema, versions)) = self.schema.other_version(self.version, version) else { return &self.own };
         self.others.entry(version.into()).or_insert_with(|| {
             let there = |object: &Value| versions.convert(object, self.version, version);
-            change(schema, self.subresource, &there(self.old), &there(self.new))
+            compute_change(schema, self.subresource, &there(self.old), &there(self.new))
         })
     }
 }
 
-fn change(schema: Schema<'_>, subresource: &str, old: &Value, new: &Value) -> Change {
-    let reach = schema.reach(subresource);
+fn compute_change(schema: Schema<'_>, subresource: &str, old: &Value, new: &Value) -> Change {
+    let reach = schema.writable_fields(subresource);
     let diff = compare_objects(schema, old, new);
     Change { removed: reach.filter(diff.removed), taken: reach.filter(diff.taken) }
 }

@@ -8,23 +8,23 @@ use knarr_value::{Map, Str, TypeTable, Value};
 
 use super::LISTED_BYTES_MAX;
 use super::set::{Element, Set};
-use super::shape::{Atom, Fields, Place, Relation, Scalar, entry, item};
+use super::shape::{Atom, Fields, Relation, Scalar, TypeRef, entry_type, item_element};
 
 /// All paths in `value`: leaves, list items, map entries and empty structs.
-pub(super) fn paths_of(types: &TypeTable, place: Place<'_>, value: &Value) -> Set {
+pub(super) fn paths_of(types: &TypeTable, place: TypeRef<'_>, value: &Value) -> Set {
     let mut set = Set::default();
     collect(types, place, value, &mut Vec::new(), &mut set);
     set
 }
 
-fn collect(types: &TypeTable, place: Place<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
+fn collect(types: &TypeTable, place: TypeRef<'_>, value: &Value, path: &mut Vec<Element>, set: &mut Set) {
     match place.atom(types, Some(value)) {
         Atom::Scalar(_) | Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => {
             set.insert(path)
         }
         Atom::List { relation, element } => {
             let items = value.as_list().unwrap_or_default();
-            for (pe, places) in places(types, relation, element, items) {
+            for (pe, places) in item_positions(types, relation, element, items) {
                 path.push(pe);
                 // If an item occurs twice, only the item as a whole is owned.
                 if let [only] = places[..] {
@@ -37,10 +37,10 @@ fn collect(types: &TypeTable, place: Place<'_>, value: &Value, path: &mut Vec<El
         Atom::Map { fields, values, .. } => {
             let Some(map) = value.as_map() else { return };
             for (key, value) in map {
-                let Some(place) = entry(fields, values, key) else { continue };
+                let Some(place) = entry_type(fields, values, key) else { continue };
                 path.push(Element::Field(key.clone()));
                 collect(types, place, value, path, set);
-                if !fields.declare(key) || value.is_null() || value.as_map().is_some_and(Map::is_empty) {
+                if !fields.contains(key) || value.is_null() || value.as_map().is_some_and(Map::is_empty) {
                     set.insert(path);
                 }
                 path.pop();
@@ -50,15 +50,15 @@ fn collect(types: &TypeTable, place: Place<'_>, value: &Value, path: &mut Vec<El
 }
 
 /// The positions of the items in an associative list; invalid items have none.
-fn places(
+fn item_positions(
     types: &TypeTable,
     relation: Relation<'_>,
-    element: Place<'_>,
+    element: TypeRef<'_>,
     items: &[Value],
 ) -> BTreeMap<Element, Vec<usize>> {
     let mut places: BTreeMap<Element, Vec<usize>> = BTreeMap::new();
     for (i, value) in items.iter().enumerate() {
-        if let Ok(pe) = item(types, relation, element, value) {
+        if let Ok(pe) = item_element(types, relation, element, value) {
             places.entry(pe).or_default().push(i);
         }
     }
@@ -75,33 +75,33 @@ pub(super) struct Difference {
 
 /// Compares two values at one place. Equal parts are skipped after a simple comparison, so the cost depends on the
 /// changed part.
-pub(super) fn compare(types: &TypeTable, place: Place<'_>, old: &Value, new: &Value) -> Difference {
-    let mut walk = Compare { types, path: Vec::with_capacity(8), out: Difference::default() };
+pub(super) fn compare(types: &TypeTable, place: TypeRef<'_>, old: &Value, new: &Value) -> Difference {
+    let mut walk = Comparison { types, path: Vec::with_capacity(8), out: Difference::default() };
     walk.visit(place, Some(old), Some(new));
     walk.out
 }
 
-struct Compare<'a> {
+struct Comparison<'a> {
     types: &'a TypeTable,
     path: Vec<Element>,
     out: Difference,
 }
 
-impl<'a> Compare<'a> {
-    fn visit(&mut self, place: Place<'a>, old: Option<&Value>, new: Option<&Value>) {
+impl<'a> Comparison<'a> {
+    fn visit(&mut self, place: TypeRef<'a>, old: Option<&Value>, new: Option<&Value>) {
         if let (Some(old), Some(new)) = (old, new)
             && old == new
         {
             return;
         }
         let leaf = match (old, new) {
-            (Some(a), Some(b)) if place.deduced() && kind(a) != kind(b) && !a.is_null() && !b.is_null() => {
-                let first = self.atom(place, a, Some(a), Some(b));
-                let second = self.atom(place, b, Some(a), Some(b));
+            (Some(a), Some(b)) if place.is_deduced() && kind(a) != kind(b) && !a.is_null() && !b.is_null() => {
+                let first = self.compare_atom(place, a, Some(a), Some(b));
+                let second = self.compare_atom(place, b, Some(a), Some(b));
                 first && second
             }
-            (_, Some(b)) if !b.is_null() || old.is_none() => self.atom(place, b, old, new),
-            (Some(a), _) => self.atom(place, a, old, new),
+            (_, Some(b)) if !b.is_null() || old.is_none() => self.compare_atom(place, b, old, new),
+            (Some(a), _) => self.compare_atom(place, a, old, new),
             _ => return,
         };
         if !leaf {
@@ -114,7 +114,7 @@ impl<'a> Compare<'a> {
     }
 
     /// Handles one value; true if it was a leaf (which is now recorded).
-    fn atom(&mut self, place: Place<'a>, by: &Value, old: Option<&Value>, new: Option<&Value>) -> bool {
+    fn compare_atom(&mut self, place: TypeRef<'a>, by: &Value, old: Option<&Value>, new: Option<&Value>) -> bool {
         let empty_list = |v: Option<&Value>| v.and_then(Value::as_list).is_none_or(<[Value]>::is_empty);
         let empty_map = |v: Option<&Value>| v.and_then(Value::as_map).is_none_or(Map::is_empty);
         // Two empty lists or maps are one leaf, so that empty and null remain different.
@@ -125,7 +125,7 @@ impl<'a> Compare<'a> {
                     old.and_then(Value::as_list).unwrap_or_default(),
                     new.and_then(Value::as_list).unwrap_or_default(),
                 );
-                self.lists(relation, element, lists.0, lists.1);
+                self.compare_lists(relation, element, lists.0, lists.1);
                 false
             }
             Atom::Map { atomic: false, fields, values } if !empty_maps => {
@@ -133,11 +133,11 @@ impl<'a> Compare<'a> {
                 let (old, new) =
                     (old.and_then(Value::as_map).unwrap_or(&empty), new.and_then(Value::as_map).unwrap_or(&empty));
                 for (key, value) in old {
-                    self.map_entry(fields, values, key, Some(value), new.get(key));
+                    self.compare_entry(fields, values, key, Some(value), new.get(key));
                 }
                 for (key, value) in new {
                     if !old.contains_key(key) {
-                        self.map_entry(fields, values, key, None, Some(value));
+                        self.compare_entry(fields, values, key, None, Some(value));
                     }
                 }
                 false
@@ -152,10 +152,10 @@ impl<'a> Compare<'a> {
         }
     }
 
-    fn map_entry(
+    fn compare_entry(
         &mut self,
         fields: Fields<'a>,
-        values: Place<'a>,
+        values: TypeRef<'a>,
         key: &Str,
         old: Option<&Value>,
         new: Option<&Value>,
@@ -163,15 +163,15 @@ impl<'a> Compare<'a> {
         if old == new {
             return;
         }
-        let Some(place) = entry(fields, values, key) else { return };
+        let Some(place) = entry_type(fields, values, key) else { return };
         self.path.push(Element::Field(key.clone()));
         self.visit(place, old, new);
         self.path.pop();
     }
 
-    fn lists(&mut self, relation: Relation<'a>, element: Place<'a>, old: &[Value], new: &[Value]) {
-        let lefts = places(self.types, relation, element, old);
-        let rights = places(self.types, relation, element, new);
+    fn compare_lists(&mut self, relation: Relation<'a>, element: TypeRef<'a>, old: &[Value], new: &[Value]) {
+        let lefts = item_positions(self.types, relation, element, old);
+        let rights = item_positions(self.types, relation, element, new);
         for pe in lefts.keys().chain(rights.keys().filter(|pe| !lefts.contains_key(pe))) {
             let (left, right) =
                 (lefts.get(pe).map_or(&[][..], Vec::as_slice), rights.get(pe).map_or(&[][..], Vec::as_slice));
@@ -212,7 +212,7 @@ fn kind(value: &Value) -> u8 {
 
 /// Merges `new` into `old`. Leaves of `new` win, granular maps and associative lists are merged. List items have the
 /// order of `new`, with the items that only `old` has in between. `None`: nothing remains.
-pub(super) fn merge(types: &TypeTable, place: Place<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
+pub(super) fn merge(types: &TypeTable, place: TypeRef<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
     let by = match (old, new) {
         (None, None) => return None,
         (_, Some(b)) if !b.is_null() => b,
@@ -234,7 +234,7 @@ pub(super) fn merge(types: &TypeTable, place: Place<'_>, old: Option<&Value>, ne
             }
             let mut out = Map::with_capacity(l.len() + r.len());
             for key in l.keys().chain(r.keys().filter(|k| !l.contains_key(k))) {
-                let merged = match entry(fields, values, key) {
+                let merged = match entry_type(fields, values, key) {
                     Some(place) => merge(types, place, l.get(key), r.get(key)),
                     None => r.get(key).or(l.get(key)).cloned(),
                 };
@@ -251,16 +251,16 @@ pub(super) fn merge(types: &TypeTable, place: Place<'_>, old: Option<&Value>, ne
 fn merge_lists(
     types: &TypeTable,
     relation: Relation<'_>,
-    element: Place<'_>,
+    element: TypeRef<'_>,
     old: &[Value],
     new: &[Value],
 ) -> Option<Value> {
     let index = |items: &[Value]| -> Vec<Element> {
-        items.iter().filter_map(|v| item(types, relation, element, v).ok()).collect()
+        items.iter().filter_map(|v| item_element(types, relation, element, v).ok()).collect()
     };
     let (lefts, rights) = (index(old), index(new));
-    let left_places = places(types, relation, element, old);
-    let right_places = places(types, relation, element, new);
+    let left_places = item_positions(types, relation, element, old);
+    let right_places = item_positions(types, relation, element, new);
     // Items that occur twice are replaced, not merged.
     let in_old = |pe: &Element| match left_places.get(pe).map(Vec::as_slice) {
         Some([only]) => Some(&old[*only]),
@@ -312,14 +312,14 @@ fn merge_lists(
 }
 
 /// `value` without the paths of `gone`. `None`: nothing remains.
-pub(super) fn remove(types: &TypeTable, place: Place<'_>, value: &Value, gone: &Set) -> Option<Value> {
+pub(super) fn remove(types: &TypeTable, place: TypeRef<'_>, value: &Value, gone: &Set) -> Option<Value> {
     match place.atom(types, Some(value)) {
         Atom::Scalar(_) => Some(value.clone()),
         Atom::List { relation: Relation::Atomic, .. } | Atom::Map { atomic: true, .. } => None,
         Atom::List { relation, element } => {
             let mut out = Vec::new();
             for child in value.as_list().unwrap_or_default() {
-                let Ok(pe) = item(types, relation, element, child) else {
+                let Ok(pe) = item_element(types, relation, element, child) else {
                     out.push(child.clone());
                     continue;
                 };
@@ -337,9 +337,9 @@ pub(super) fn remove(types: &TypeTable, place: Place<'_>, value: &Value, gone: &
                 match gone.get(&Element::Field(key.clone())) {
                     Some(node) if node.member => {}
                     Some(node) if !node.below.is_empty() => {
-                        let place = entry(fields, values, key).unwrap_or(Place::Deduced);
+                        let place = entry_type(fields, values, key).unwrap_or(TypeRef::Deduced);
                         let left = remove(types, place, child, &node.below);
-                        out.insert(key.clone(), left.unwrap_or_else(|| emptied(place, child)));
+                        out.insert(key.clone(), left.unwrap_or_else(|| empty_value(place, child)));
                     }
                     _ => {
                         out.insert(key.clone(), child.clone());
@@ -353,26 +353,26 @@ pub(super) fn remove(types: &TypeTable, place: Place<'_>, value: &Value, gone: &
 
 /// The value of a field whose contents were all removed. Kubernetes leaves null, which built-in kinds decode as unset.
 /// Validation would reject that null in a custom object, so it gets an empty value instead.
-fn emptied(place: Place<'_>, value: &Value) -> Value {
+fn empty_value(place: TypeRef<'_>, value: &Value) -> Value {
     match (place, value) {
-        (Place::Node(..) | Place::Deduced, Value::Map(_)) => Value::Map(Map::default()),
-        (Place::Node(..) | Place::Deduced, Value::List(_)) => Value::List(Vec::new()),
+        (TypeRef::Node(..) | TypeRef::Deduced, Value::Map(_)) => Value::Map(Map::default()),
+        (TypeRef::Node(..) | TypeRef::Deduced, Value::List(_)) => Value::List(Vec::new()),
         _ => Value::Null,
     }
 }
 
 /// Adds each declared field with members below it to the set, so that removing the last one also removes the field.
-pub(super) fn with_named_fields(types: &TypeTable, place: Place<'_>, set: &Set) -> Set {
+pub(super) fn with_named_fields(types: &TypeTable, place: TypeRef<'_>, set: &Set) -> Set {
     let atom = place.atom(types, None);
     let nodes = set.0.iter().map(|(pe, node)| {
         let mut node = node.clone();
         if !node.below.0.is_empty() {
             let (below, named) = match (pe, atom) {
                 (Element::Field(name), Atom::Map { fields, values, .. }) => {
-                    (entry(fields, values, name).unwrap_or(Place::Deduced), fields.declare(name))
+                    (entry_type(fields, values, name).unwrap_or(TypeRef::Deduced), fields.contains(name))
                 }
                 (Element::Key(_), Atom::List { element, .. }) => (element, false),
-                _ => (Place::Deduced, false),
+                _ => (TypeRef::Deduced, false),
             };
             node.member |= named;
             node.below = with_named_fields(types, below, &node.below);
@@ -383,7 +383,7 @@ pub(super) fn with_named_fields(types: &TypeTable, place: Place<'_>, set: &Set) 
 }
 
 /// Checks whether `value` fits the schema; returns the errors of an applied configuration.
-pub(super) fn check(types: &TypeTable, place: Place<'_>, value: &Value, duplicates: bool) -> Vec<(String, String)> {
+pub(super) fn check(types: &TypeTable, place: TypeRef<'_>, value: &Value, duplicates: bool) -> Vec<(String, String)> {
     let mut errors = Errors::default();
     validate(types, place, value, duplicates, &mut Vec::new(), &mut errors);
     errors.found
@@ -408,7 +408,7 @@ impl Errors {
 
 fn validate(
     types: &TypeTable,
-    place: Place<'_>,
+    place: TypeRef<'_>,
     value: &Value,
     duplicates: bool,
     path: &mut Vec<String>,
@@ -447,7 +447,7 @@ fn validate(
             for (i, child) in items.iter().enumerate() {
                 let pe = match relation {
                     Relation::Atomic => Element::Index(i as i64),
-                    _ => match item(types, relation, element, child) {
+                    _ => match item_element(types, relation, element, child) {
                         Ok(pe) => pe,
                         Err(why) => {
                             errors.add(path, format!("element {i}: {why}"));
@@ -455,7 +455,7 @@ fn validate(
                         }
                     },
                 };
-                path.push(pe.shown());
+                path.push(pe.describe());
                 if !duplicates && !matches!(relation, Relation::Atomic) && !seen.insert(pe) {
                     errors.add(&path[..path.len() - 1], format!("duplicate entries for key {}", path[path.len() - 1]));
                 }
@@ -467,7 +467,7 @@ fn validate(
             let Some(map) = value.as_map() else { return say(format!("expected map, got &{{{}}}", go(value))) };
             for (key, child) in map {
                 path.push(format!(".{key}"));
-                match entry(fields, values, key) {
+                match entry_type(fields, values, key) {
                     Some(place) => validate(types, place, child, duplicates, path, errors),
                     None => {
                         errors.add(path, "field not declared in schema".into());

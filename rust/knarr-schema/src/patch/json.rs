@@ -7,7 +7,7 @@ use knarr_value::{Value, json};
 use super::{JSON_PATCH_COPY_BYTES_MAX, JSON_PATCH_OPERATIONS_MAX, PatchError};
 
 /// The error of one operation: the library's texts, joined like in `github.com/pkg/errors`.
-type Fault = String;
+type OperationError = String;
 
 const MISSING: &str = "missing value";
 const TEST_FAILED: &str = "test failed";
@@ -80,7 +80,7 @@ fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
+fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), OperationError> {
     let text = |name: &str| op.get(name).and_then(Value::as_str);
     let path = text("path");
     let kind = text("op").unwrap_or("unknown");
@@ -97,14 +97,14 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
         "add" => {
             let path = need_path_short()?;
             let missing = || format!("add operation does not apply: doc is missing path: \"{path}\": {MISSING}");
-            let (parent, key) = find(doc, path).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
             let value = op.get("value").cloned().unwrap_or_default();
             add(parent, &key, value, path).map_err(|e| format!("error in add for path: '{path}': {e}"))
         }
         "remove" => {
             let path = need_path_short()?;
             let missing = || format!("remove operation does not apply: doc is missing path: \"{path}\": {MISSING}");
-            let (parent, key) = find(doc, path).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
             remove(parent, &key).map(drop).map_err(|e| format!("error in remove for path: '{path}': {e}"))
         }
         "replace" => {
@@ -119,7 +119,7 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
             }
             let missing =
                 |what: &str| format!("replace operation does not apply: doc is missing {what}: {path}: {MISSING}");
-            let (parent, key) = find(doc, path).ok_or_else(|| missing("path"))?;
+            let (parent, key) = find_parent(doc, path).ok_or_else(|| missing("path"))?;
             check_depth(path, &value).map_err(|e| format!("error in replace for path: '{path}': {e}"))?;
             if let Value::List(items) = parent {
                 let at = existing_index(items.len(), &key).map_err(|_| missing("key"))?;
@@ -132,24 +132,24 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
         "move" => {
             let from = need_from()?;
             let missing = || format!("move operation does not apply: doc is missing from path: {from}: {MISSING}");
-            let (parent, key) = find(doc, from).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, from).ok_or_else(missing)?;
             let taken = remove(parent, &key).map_err(|e| format!("error in move for path: '{key}': {e}"))?;
             let path = need_path()?;
             let missing =
                 || format!("move operation does not apply: doc is missing destination path: {path}: {MISSING}");
-            let (parent, key) = find(doc, path).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
             let moved = check_move(from, path, &taken, copied).and_then(|()| insert(parent, &key, taken));
             moved.map_err(|e| format!("error in move for path: '{path}': {e}"))
         }
         "copy" => {
             let from = need_from()?;
             let missing = || format!("copy operation does not apply: doc is missing from path: {from}: {MISSING}");
-            let (parent, key) = find(doc, from).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, from).ok_or_else(missing)?;
             let taken = get(parent, &key).map_err(|e| format!("error in copy for from: '{from}': {e}"))?.cloned();
             let path = need_path_short()?;
             let missing =
                 || format!("copy operation does not apply: doc is missing destination path: {path}: {MISSING}");
-            let (parent, key) = find(doc, path).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
             let value = taken.unwrap_or_default();
             if !value.is_null() {
                 *copied += json::to_vec(&value).len();
@@ -170,7 +170,7 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
                 return if doc == want { Ok(()) } else { failed() };
             }
             let missing = || format!("test operation does not apply: is missing path: {path}: {MISSING}");
-            let (parent, key) = find(doc, path).ok_or_else(missing)?;
+            let (parent, key) = find_parent(doc, path).ok_or_else(missing)?;
             let have = get(parent, &key).map_err(|e| format!("error in test for path: '{path}': {e}"))?;
             if have.unwrap_or(&Value::Null) == want { Ok(()) } else { failed() }
         }
@@ -180,14 +180,14 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Fault> {
 
 /// The container with the last part of `path`, and that part decoded. `None`: a part before it is missing or not a
 /// container.
-fn find<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
+fn find_parent<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
     let mut parts = path.split('/');
     parts.next();
     let mut parts: Vec<&str> = parts.collect();
     let last = parts.pop()?;
     let mut at = doc;
     for part in parts {
-        let key = decode(part);
+        let key = unescape_pointer(part);
         at = match at {
             Value::Map(map) => map.get_mut(&key)?,
             Value::List(items) => {
@@ -197,11 +197,11 @@ fn find<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
             _ => return None,
         };
     }
-    matches!(at, Value::Map(_) | Value::List(_)).then(|| (at, decode(last)))
+    matches!(at, Value::Map(_) | Value::List(_)).then(|| (at, unescape_pointer(last)))
 }
 
 /// `~1` is `/` and `~0` is `~`. They are replaced in one pass from the left, so that `~01` becomes `~1`.
-fn decode(part: &str) -> String {
+fn unescape_pointer(part: &str) -> String {
     if !part.contains('~') {
         return part.to_owned();
     }
@@ -221,7 +221,7 @@ fn decode(part: &str) -> String {
     out
 }
 
-fn atoi(key: &str) -> Result<i64, Fault> {
+fn atoi(key: &str) -> Result<i64, OperationError> {
     let digits = key.strip_prefix(['-', '+']).unwrap_or(key);
     if digits.is_empty() || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return Err(format!("strconv.Atoi: parsing {}: invalid syntax", crate::error::quote(key)));
@@ -229,12 +229,12 @@ fn atoi(key: &str) -> Result<i64, Fault> {
     key.parse().map_err(|_| format!("strconv.Atoi: parsing {}: value out of range", crate::error::quote(key)))
 }
 
-fn invalid_index(index: i64) -> Fault {
+fn invalid_index(index: i64) -> OperationError {
     format!("Unable to access invalid index: {index}: {INVALID_INDEX}")
 }
 
 /// The position `key` in a list with `len` elements; negative ones count from the end.
-fn existing_index(len: usize, key: &str) -> Result<usize, Fault> {
+fn existing_index(len: usize, key: &str) -> Result<usize, OperationError> {
     let index = atoi(key)?;
     let len = len as i64;
     if index >= len || index < -len {
@@ -243,7 +243,7 @@ fn existing_index(len: usize, key: &str) -> Result<usize, Fault> {
     Ok(if index < 0 { index + len } else { index } as usize)
 }
 
-fn get<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, Fault> {
+fn get<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, OperationError> {
     match parent {
         Value::List(items) => existing_index(items.len(), key).map(|i| items.get(i)),
         other => Ok(other.get(key)),
@@ -251,19 +251,19 @@ fn get<'a>(parent: &'a Value, key: &str) -> Result<Option<&'a Value>, Fault> {
 }
 
 /// Operations must not nest a document deeper than the parser allows, because recursive functions rely on this limit.
-fn check_depth(path: &str, value: &Value) -> Result<(), Fault> {
+fn check_depth(path: &str, value: &Value) -> Result<(), OperationError> {
     let levels = json::DEPTH_MAX.saturating_sub(path.matches('/').count());
     if value.nests_within(levels) { Ok(()) } else { Err(knarr_value::Error::TooDeep.to_string()) }
 }
 
 /// Adds a value to `parent`. `path` is the full path of `key`.
-fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), Fault> {
+fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), OperationError> {
     check_depth(path, &value)?;
     insert(parent, key, value)
 }
 
 /// Only a move to a deeper place can exceed the depth. The check reads the whole value, so it counts as a copy.
-fn check_move(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), Fault> {
+fn check_move(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), OperationError> {
     if path.matches('/').count() <= from.matches('/').count() {
         return Ok(());
     }
@@ -274,7 +274,7 @@ fn check_move(from: &str, path: &str, value: &Value, copied: &mut usize) -> Resu
     check_depth(path, value)
 }
 
-fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), Fault> {
+fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), OperationError> {
     match parent {
         Value::List(items) if key == "-" => items.push(value),
         Value::List(items) => {
@@ -293,7 +293,7 @@ fn insert(parent: &mut Value, key: &str, value: Value) -> Result<(), Fault> {
     Ok(())
 }
 
-fn remove(parent: &mut Value, key: &str) -> Result<Value, Fault> {
+fn remove(parent: &mut Value, key: &str) -> Result<Value, OperationError> {
     match parent {
         Value::List(items) => {
             let index = existing_index(items.len(), key)?;

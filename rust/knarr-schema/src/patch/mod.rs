@@ -66,7 +66,7 @@ impl PatchError {
     }
 
     /// The Status message of the response.
-    pub fn answer(&self) -> Cow<'_, str> {
+    pub fn status_message(&self) -> Cow<'_, str> {
         match self {
             PatchError::Unprocessable(_) => "the server rejected our request due to an error in our request".into(),
             PatchError::TooLarge(m) => format!("Request entity too large: {m}").into(),

@@ -25,9 +25,9 @@ const BAD_RETAIN_KEYS: &str = "invalid patch format of retainKeys";
 const BAD_ORDER_LIST: &str = "invalid patch format of setElementOrder list";
 const LIST_OF_LISTS: &str = "lists of lists are not supported";
 
-type Done<T> = Result<T, PatchError>;
+type PatchResult<T> = Result<T, PatchError>;
 
-fn internal<T>(text: impl Into<String>) -> Done<T> {
+fn internal_error<T>(text: impl Into<String>) -> PatchResult<T> {
     Err(PatchError::Internal(text.into()))
 }
 
@@ -35,7 +35,7 @@ fn internal<T>(text: impl Into<String>) -> Done<T> {
 ///
 /// Errors: `BadRequest` for malformed directives, `Unprocessable` for lists of lists, `Internal` (a 500, as in
 /// kube-apiserver) for errors that it does not classify: a missing merge key, a field that the type does not have.
-pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> Done<Value> {
+pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> PatchResult<Value> {
     let patch = match patch {
         Value::Map(map) => map,
         Value::Null => Map::default(),
@@ -55,75 +55,75 @@ pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> Don
         Value::Map(map) => map,
         _ => Map::default(),
     };
-    merge_map(Lookup { types, at: At::Struct(types.get(id)) }, doc, patch).map(Value::Map)
+    merge_map(SchemaCursor { types, at: Position::Struct(types.get(id)) }, doc, patch).map(Value::Map)
 }
 
 /// The current place in the schema.
 #[derive(Clone, Copy)]
-struct Lookup<'a> {
+struct SchemaCursor<'a> {
     types: &'a TypeTable,
-    at: At<'a>,
+    at: Position<'a>,
 }
 
 #[derive(Clone, Copy)]
-enum At<'a> {
+enum Position<'a> {
     Struct(&'a Type),
     Values(&'a Shape),
     Other(&'a Shape),
 }
 
-impl<'a> Lookup<'a> {
-    fn of(self, shape: &'a Shape) -> Lookup<'a> {
+impl<'a> SchemaCursor<'a> {
+    fn of(self, shape: &'a Shape) -> SchemaCursor<'a> {
         let at = match shape {
-            Shape::Struct(id) => At::Struct(self.types.get(*id)),
-            Shape::Map(values) => At::Values(values),
-            other => At::Other(other),
+            Shape::Struct(id) => Position::Struct(self.types.get(*id)),
+            Shape::Map(values) => Position::Values(values),
+            other => Position::Other(other),
         };
-        Lookup { types: self.types, at }
+        SchemaCursor { types: self.types, at }
     }
 
-    fn child(self, key: &str) -> Done<(&'a Shape, Option<&'a Field>)> {
+    fn child(self, key: &str) -> PatchResult<(&'a Shape, Option<&'a Field>)> {
         match self.at {
-            At::Struct(ty) => match ty.field(key) {
+            Position::Struct(ty) => match ty.field(key) {
                 Some(field) => Ok((&field.shape, Some(field))),
                 None => {
                     let name = ty.name.rsplit('.').next().unwrap_or_default();
-                    internal(format!(
+                    internal_error(format!(
                         "unable to find api field in struct {name} for the json field {}",
                         crate::error::quote(key)
                     ))
                 }
             },
-            At::Values(shape) => Ok((shape, None)),
-            At::Other(_) => internal(format!(
+            Position::Values(shape) => Ok((shape, None)),
+            Position::Other(_) => internal_error(format!(
                 "merging an object in json but data type is not struct, instead is: {}",
                 self.kind_name()
             )),
         }
     }
 
-    fn element(self, key: &str) -> Done<(Lookup<'a>, Option<&'a Field>)> {
+    fn element(self, key: &str) -> PatchResult<(SchemaCursor<'a>, Option<&'a Field>)> {
         let (shape, field) = self.child(key)?;
         match shape {
-            Shape::List(inner) if matches!(**inner, Shape::List(_)) => internal("unexpected slice of slice"),
+            Shape::List(inner) if matches!(**inner, Shape::List(_)) => internal_error("unexpected slice of slice"),
             Shape::List(inner) => Ok((self.of(inner), field)),
             Shape::Bytes => Ok((self.of(shape), field)),
-            _ => internal(format!("expected slice or array type, but got: {}", self.kind_name())),
+            _ => internal_error(format!("expected slice or array type, but got: {}", self.kind_name())),
         }
     }
 
     /// Go's `reflect.Kind` of the current type.
     fn kind_name(self) -> &'static str {
         match self.at {
-            At::Struct(_) => "struct",
-            At::Values(_) => "map",
-            At::Other(Shape::Str) => "string",
-            At::Other(Shape::Bool) => "bool",
-            At::Other(Shape::Int32) => "int32",
-            At::Other(Shape::Int64) => "int64",
-            At::Other(Shape::Double) => "float64",
-            At::Other(Shape::List(_) | Shape::Bytes) => "slice",
-            At::Other(_) => "struct",
+            Position::Struct(_) => "struct",
+            Position::Values(_) => "map",
+            Position::Other(Shape::Str) => "string",
+            Position::Other(Shape::Bool) => "bool",
+            Position::Other(Shape::Int32) => "int32",
+            Position::Other(Shape::Int64) => "int64",
+            Position::Other(Shape::Double) => "float64",
+            Position::Other(Shape::List(_) | Shape::Bytes) => "slice",
+            Position::Other(_) => "struct",
         }
     }
 }
@@ -140,7 +140,7 @@ fn merge_key(field: Option<&Field>) -> Option<&str> {
     field.and_then(|f| f.merge_key.as_deref())
 }
 
-fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
+fn merge_map(schema: SchemaCursor<'_>, original: Map, patch: Map) -> PatchResult<Map> {
     let mut patch = patch;
     match patch.get(DIRECTIVE) {
         None => {}
@@ -165,7 +165,7 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
             None => (key, false),
         };
         if change.is_null() {
-            put(&mut original, key, None, &mut removed);
+            set_or_remove(&mut original, key, None, &mut removed);
             continue;
         }
         let same_type = original.get(&key).is_some_and(|have| go_name(have) == go_name(&change));
@@ -173,7 +173,7 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
             if !deletes {
                 let mut change = change;
                 discard_nulls(&mut change);
-                put(&mut original, key, remove_directives(change), &mut removed);
+                set_or_remove(&mut original, key, remove_directives(change), &mut removed);
             }
             continue;
         }
@@ -184,17 +184,17 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
                 *slot = Value::Map(if replaces(field) {
                     change
                 } else {
-                    let Value::Map(have) = slot.take() else { return internal(BAD_PRIMITIVE_LIST) };
+                    let Value::Map(have) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
                     merge_map(schema.of(shape), have, change)?
                 });
             }
             Value::List(change) => {
                 let (element, field) = schema.element(&key)?;
                 let slot = original.entry(&key);
-                let Value::List(have) = slot.take() else { return internal(BAD_PRIMITIVE_LIST) };
+                let Value::List(have) = slot.take() else { return internal_error(BAD_PRIMITIVE_LIST) };
                 *slot = Value::List(merge_list_by(element, field, have, change, deletes)?);
             }
-            other => put(&mut original, key, Some(other), &mut removed),
+            other => set_or_remove(&mut original, key, Some(other), &mut removed),
         }
     }
     if !removed.is_empty() {
@@ -203,16 +203,16 @@ fn merge_map(schema: Lookup<'_>, original: Map, patch: Map) -> Done<Map> {
     Ok(original)
 }
 
-fn bad_patch_type<T>(directive: &Value, map: &Map) -> Done<T> {
+fn bad_patch_type<T>(directive: &Value, map: &Map) -> PatchResult<T> {
     let shown = match directive {
         Value::Str(s) => s.to_string(),
         other => format!("%!s({}={})", go_name(other), go_text(other)),
     };
-    internal(format!("unknown patch type: {shown} in map: {}", go_map(map)))
+    internal_error(format!("unknown patch type: {shown} in map: {}", go_map(map)))
 }
 
 /// Sets a key, or makes it null and adds it to `removed`. Removing keys one by one would take quadratic time.
-fn put(original: &mut Map, key: Str, value: Option<Value>, removed: &mut BTreeSet<Str>) {
+fn set_or_remove(original: &mut Map, key: Str, value: Option<Value>, removed: &mut BTreeSet<Str>) {
     if value.is_none() {
         removed.insert(key.clone());
     }
@@ -242,7 +242,7 @@ fn discard_nulls(value: &mut Value) {
     }
 }
 
-fn retain_keys(original: &mut Map, patch: &mut Map) -> Done<()> {
+fn retain_keys(original: &mut Map, patch: &mut Map) -> PatchResult<()> {
     let Some(keys) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let bad = || PatchError::BadRequest(BAD_RETAIN_KEYS.into());
     let Value::List(keys) = keys else { return Err(bad()) };
@@ -259,7 +259,7 @@ fn retain_keys(original: &mut Map, patch: &mut Map) -> Done<()> {
 }
 
 /// Merges each list that has a `$setElementOrder` and sorts it; both are removed from the patch.
-fn set_element_order(schema: Lookup<'_>, original: &mut Map, patch: &mut Map) -> Done<()> {
+fn set_element_order(schema: SchemaCursor<'_>, original: &mut Map, patch: &mut Map) -> PatchResult<()> {
     let directives: Vec<_> = patch.keys().filter(|k| k.starts_with(SET_ORDER)).cloned().collect();
     for directive in directives {
         let order = match patch.remove(&directive) {
@@ -289,19 +289,19 @@ fn set_element_order(schema: Lookup<'_>, original: &mut Map, patch: &mut Map) ->
         let server_order = have.unwrap_or_default();
         element_kind(&[&server_order, change.as_deref().unwrap_or_default()])?;
         let (in_patch, server_only) = partition(merged, &order, by)?;
-        let both = in_order(in_patch, server_only, &order, &server_order, by)?;
+        let both = restore_order(in_patch, server_only, &order, &server_order, by)?;
         original.insert(key, Value::List(both));
         patch.remove(key);
     }
     Ok(())
 }
 
-fn bad_arg<T>(actual: &Value) -> Done<T> {
-    internal(format!("expected a []interface {{}}, but received a {}", go_name(actual)))
+fn bad_arg<T>(actual: &Value) -> PatchResult<T> {
+    internal_error(format!("expected a []interface {{}}, but received a {}", go_name(actual)))
 }
 
 /// The patch's elements must be in the order of that list.
-fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> Done<()> {
+fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> PatchResult<()> {
     if patch.is_empty() || order.is_empty() {
         return Ok(());
     }
@@ -310,14 +310,14 @@ fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> Done<()> {
         let Some(next) = wanted.peek() else { break };
         let same = match by {
             None => *next == entry,
-            Some(by) => keyed(next, by)? == keyed(entry, by)?,
+            Some(by) => merge_key_value(next, by)? == merge_key_value(entry, by)?,
         };
         if same {
             wanted.next();
         }
     }
     if wanted.peek().is_some() {
-        return internal(format!(
+        return internal_error(format!(
             "The order in patch list:\n{}\n doesn't match {SET_ORDER} list:\n{}\n",
             go_list(patch),
             go_list(order)
@@ -326,56 +326,56 @@ fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> Done<()> {
     Ok(())
 }
 
-fn keyed<'v>(item: &'v Value, by: &str) -> Done<&'v Value> {
+fn merge_key_value<'v>(item: &'v Value, by: &str) -> PatchResult<&'v Value> {
     let Value::Map(map) = item else {
-        return internal(format!("expected a map[string]interface {{}}, but received a {}", go_name(item)));
+        return internal_error(format!("expected a map[string]interface {{}}, but received a {}", go_name(item)));
     };
     match map.get(by) {
         Some(value) => Ok(value),
-        None => internal(format!("map: {} does not contain declared merge key: {by}", go_map(map))),
+        None => internal_error(format!("map: {} does not contain declared merge key: {by}", go_map(map))),
     }
 }
 
 fn merge_list_by(
-    schema: Lookup<'_>,
+    schema: SchemaCursor<'_>,
     field: Option<&Field>,
     have: Vec<Value>,
     change: Vec<Value>,
     deletes: bool,
-) -> Done<Vec<Value>> {
+) -> PatchResult<Vec<Value>> {
     if merges(field) || deletes { merge_list(schema, merge_key(field), have, change, deletes) } else { Ok(change) }
 }
 
 fn merge_list(
-    schema: Lookup<'_>,
+    schema: SchemaCursor<'_>,
     by: Option<&str>,
     original: Vec<Value>,
     patch: Vec<Value>,
     deletes: bool,
-) -> Done<Vec<Value>> {
+) -> PatchResult<Vec<Value>> {
     if original.is_empty() && patch.is_empty() {
         return Ok(original);
     }
     if element_kind(&[&original, &patch])? != "map[string]interface {}" {
         if deletes {
-            let gone = Places::of(&patch, None);
+            let gone = ItemIndex::of(&patch, None);
             return Ok(original.into_iter().filter(|v| gone.first(v, None).is_none()).collect());
         }
         // A duplicate is kept only once; its position is decided below.
         let mut seen = BTreeSet::new();
-        let both = original.iter().chain(&patch).filter(|item| seen.insert(identity(Some(item))));
+        let both = original.iter().chain(&patch).filter(|item| seen.insert(lookup_key(Some(item))));
         let (in_patch, server_only) = partition(both.cloned().collect(), &patch, None)?;
-        return in_order(in_patch, server_only, &patch, &original, None);
+        return restore_order(in_patch, server_only, &patch, &original, None);
     }
     let Some(by) = by else {
-        return internal(format!("cannot merge lists without merge key for {}", schema.kind_name()));
+        return internal_error(format!("cannot merge lists without merge key for {}", schema.kind_name()));
     };
-    let (original, patch) = special_elements(original, patch, by)?;
+    let (original, patch) = apply_list_directives(original, patch, by)?;
     let mut merged = original.clone();
-    let mut places = Places::of(&merged, Some(by));
+    let mut places = ItemIndex::of(&merged, Some(by));
     let mut merges: BTreeMap<usize, usize> = BTreeMap::new();
     for item in patch.iter() {
-        let found = places.find(keyed(item, by)?)?;
+        let found = places.find(merge_key_value(item, by)?)?;
         match (found, item) {
             (Some(at), Value::Map(change)) => {
                 let count = merges.entry(at).or_default();
@@ -384,7 +384,7 @@ fn merge_list(
                     let message = format!("the patch has more than {MERGES_PER_ITEM_MAX} items with the same {by}");
                     return Err(PatchError::Unprocessable(message));
                 }
-                let Value::Map(have) = merged[at].take() else { return internal(LIST_OF_LISTS) };
+                let Value::Map(have) = merged[at].take() else { return internal_error(LIST_OF_LISTS) };
                 merged[at] = Value::Map(merge_map(schema, have, change.clone())?);
             }
             _ => {
@@ -394,33 +394,33 @@ fn merge_list(
         }
     }
     let (in_patch, server_only) = partition(merged, &patch, Some(by))?;
-    in_order(in_patch, server_only, &patch, &original, Some(by))
+    restore_order(in_patch, server_only, &patch, &original, Some(by))
 }
 
 /// Applies the `$patch` directives in a list: `delete` removes an item, and `replace` replaces the whole list.
-fn special_elements(original: Vec<Value>, patch: Vec<Value>, by: &str) -> Done<(Vec<Value>, Vec<Value>)> {
+fn apply_list_directives(original: Vec<Value>, patch: Vec<Value>, by: &str) -> PatchResult<(Vec<Value>, Vec<Value>)> {
     let mut gone = BTreeSet::new();
     let (mut plain, mut replace) = (Vec::with_capacity(patch.len()), false);
     for item in patch {
-        let Value::Map(map) = &item else { return internal(LIST_OF_LISTS) };
+        let Value::Map(map) = &item else { return internal_error(LIST_OF_LISTS) };
         match map.get(DIRECTIVE) {
             None => plain.push(item),
             Some(Value::Str(s)) if s == "delete" => {
-                gone.insert(identity(Some(keyed(&item, by)?)));
+                gone.insert(lookup_key(Some(merge_key_value(&item, by)?)));
             }
             Some(Value::Str(s)) if s == "replace" => replace = true,
             Some(Value::Str(s)) if s == "merge" => {
-                return internal("merging lists cannot yet be specified in the patch");
+                return internal_error("merging lists cannot yet be specified in the patch");
             }
             Some(other) => return bad_patch_type(other, map),
         }
     }
-    let kept = original.into_iter().filter(|item| gone.is_empty() || !gone.contains(&identity(item.get(by))));
+    let kept = original.into_iter().filter(|item| gone.is_empty() || !gone.contains(&lookup_key(item.get(by))));
     Ok(if replace { (plain, Vec::new()) } else { (kept.collect(), plain) })
 }
 
 /// A lookup key that is the same for equal values, and for absent ones.
-fn identity(value: Option<&Value>) -> Vec<u8> {
+fn lookup_key(value: Option<&Value>) -> Vec<u8> {
     let mut out = value.map_or("", go_name).as_bytes().to_vec();
     match value {
         Some(Value::Map(map)) => {
@@ -436,15 +436,15 @@ fn identity(value: Option<&Value>) -> Vec<u8> {
 
 /// Maps each merge key, or each item of a scalar list, to its first position.
 #[derive(Default)]
-struct Places {
+struct ItemIndex {
     first: BTreeMap<Vec<u8>, usize>,
     /// The first item that is not an object, although a key is required.
-    broken: Option<usize>,
+    first_non_object: Option<usize>,
 }
 
-impl Places {
-    fn of(items: &[Value], by: Option<&str>) -> Places {
-        let mut places = Places::default();
+impl ItemIndex {
+    fn of(items: &[Value], by: Option<&str>) -> ItemIndex {
+        let mut places = ItemIndex::default();
         for (at, item) in items.iter().enumerate() {
             places.add(at, item, by);
         }
@@ -453,33 +453,35 @@ impl Places {
 
     fn add(&mut self, at: usize, item: &Value, by: Option<&str>) {
         if by.is_some() && item.as_map().is_none() {
-            self.broken.get_or_insert(at);
+            self.first_non_object.get_or_insert(at);
         }
-        self.first.entry(identity(by.map_or(Some(item), |by| item.get(by)))).or_insert(at);
+        self.first.entry(lookup_key(by.map_or(Some(item), |by| item.get(by)))).or_insert(at);
     }
 
     /// The first item with the same key as `item`.
     fn first(&self, item: &Value, by: Option<&str>) -> Option<usize> {
-        self.first.get(&identity(by.map_or(Some(item), |by| item.get(by)))).copied()
+        self.first.get(&lookup_key(by.map_or(Some(item), |by| item.get(by)))).copied()
     }
 
     /// The first item with this key, if all before it are objects.
-    fn find(&self, key: &Value) -> Done<Option<usize>> {
-        let found = self.first.get(&identity(Some(key))).copied();
-        match self.broken {
-            Some(at) if found.is_none_or(|found| found > at) => internal(format!("value for key {at} is not a map")),
+    fn find(&self, key: &Value) -> PatchResult<Option<usize>> {
+        let found = self.first.get(&lookup_key(Some(key))).copied();
+        match self.first_non_object {
+            Some(at) if found.is_none_or(|found| found > at) => {
+                internal_error(format!("value for key {at} is not a map"))
+            }
             _ => Ok(found),
         }
     }
 }
 
-fn partition(items: Vec<Value>, listed: &[Value], by: Option<&str>) -> Done<(Vec<Value>, Vec<Value>)> {
-    let places = Places::of(listed, by);
+fn partition(items: Vec<Value>, listed: &[Value], by: Option<&str>) -> PatchResult<(Vec<Value>, Vec<Value>)> {
+    let places = ItemIndex::of(listed, by);
     let (mut inside, mut outside) = (Vec::new(), Vec::new());
     for item in items {
         let found = match by {
             None => places.first(&item, None).is_some(),
-            Some(by) => places.find(keyed(&item, by)?)?.is_some(),
+            Some(by) => places.find(merge_key_value(&item, by)?)?.is_some(),
         };
         if found { inside.push(item) } else { outside.push(item) }
     }
@@ -488,15 +490,15 @@ fn partition(items: Vec<Value>, listed: &[Value], by: Option<&str>) -> Done<(Vec
 
 /// Sorts patch items by the patch and server items by the server, then merges them: a server item goes before the first
 /// patch item that was after it on the server.
-fn in_order(
+fn restore_order(
     patch: Vec<Value>,
     server: Vec<Value>,
     patch_order: &[Value],
     server_order: &[Value],
     by: Option<&str>,
-) -> Done<Vec<Value>> {
-    let (patch_order, server_order) = (Places::of(patch_order, by), Places::of(server_order, by));
-    let sorted = |items: Vec<Value>, order: &Places| {
+) -> PatchResult<Vec<Value>> {
+    let (patch_order, server_order) = (ItemIndex::of(patch_order, by), ItemIndex::of(server_order, by));
+    let sorted = |items: Vec<Value>, order: &ItemIndex| {
         let (mut kept, deleted): (Vec<_>, Vec<_>) =
             items.into_iter().partition(|v| v.get(DIRECTIVE).and_then(Value::as_str) != Some("delete"));
         kept.sort_by_cached_key(|v| order.first(v, by).unwrap_or(usize::MAX));
@@ -519,7 +521,7 @@ fn in_order(
     }
 }
 
-fn element_kind(lists: &[&[Value]]) -> Done<&'static str> {
+fn element_kind(lists: &[&[Value]]) -> PatchResult<&'static str> {
     let mut kind = None;
     for item in lists.iter().copied().flatten() {
         let this = go_name(item);
@@ -528,13 +530,13 @@ fn element_kind(lists: &[&[Value]]) -> Done<&'static str> {
             None => kind = Some(this),
             Some(kind) if kind != this => {
                 let shown: Vec<String> = lists.iter().map(|l| go_list(l)).collect();
-                return internal(format!("list element types are not identical: [{}]", shown.join(" ")));
+                return internal_error(format!("list element types are not identical: [{}]", shown.join(" ")));
             }
             Some(_) => {}
         }
     }
     match kind {
         Some(kind) => Ok(kind),
-        None => internal("no elements in any of the given slices"),
+        None => internal_error("no elements in any of the given slices"),
     }
 }

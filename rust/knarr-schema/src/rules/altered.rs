@@ -22,7 +22,7 @@ impl Altered {
         }
         let doc: Doc = super::read(at, doc)?;
         let steps = doc.steps.iter().map(|step| Step::build(at, step, builder.library)).collect::<Result<_, _>>()?;
-        Ok(Self { steps, then: builder.nodes(at, &doc.rules)? })
+        Ok(Self { steps, then: builder.build_nodes(at, &doc.rules)? })
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {

@@ -87,7 +87,7 @@ impl At {
                 _ => return Err(CompileError::new(at, format!("{:?} does not end in a field", doc.path))),
             }
         }
-        Ok(Self { steps, then: builder.nodes(at, &doc.rules)? })
+        Ok(Self { steps, then: builder.build_nodes(at, &doc.rules)? })
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {

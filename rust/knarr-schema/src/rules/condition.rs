@@ -5,22 +5,22 @@
 //! written in brackets: `labels[example.com/a]`.
 
 use super::at::Step;
-use super::immutable::same;
+use super::immutable::semantic_eq;
 use super::scope::{Frame, NULL, Scope, is_unset};
-use crate::doc::constant;
+use crate::doc::to_value;
 use crate::error::CompileError;
 use knarr_value::{Str, Value};
 use serde_json::Value as Json;
 
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct ValueRef {
     old: bool,
     /// None: the current value; 0: the root of the current group; 1: that of its caller ...
     up: Option<usize>,
     steps: Vec<Str>,
 }
 
-impl Place {
+impl ValueRef {
     pub fn parse(at: &str, text: &str) -> Result<Self, CompileError> {
         let (old, text) = match text.strip_prefix("old:") {
             Some(rest) => (true, rest),
@@ -61,25 +61,25 @@ pub enum Condition {
     Any(Vec<Condition>),
     Not(Box<Condition>),
     /// Not null, "", [] or {}; with `pointer`, not null.
-    Set(Place, bool),
-    In(Place, Vec<Value>),
+    Set(ValueRef, bool),
+    In(ValueRef, Vec<Value>),
     /// The number of these fields that are not null is within these limits.
     Count(Vec<Str>, usize, usize),
     /// The list or map has at least this many entries.
-    Entries(Place, usize),
-    Less(Place, i64),
-    Same(Place, Place),
+    Entries(ValueRef, usize),
+    Less(ValueRef, i64),
+    Same(ValueRef, ValueRef),
     /// The first number (0 if absent) is greater than the second.
-    Over(Place, Place),
-    Prefix(Place, Str),
-    Suffix(Place, Str),
-    Contains(Place, Str),
+    Greater(ValueRef, ValueRef),
+    Prefix(ValueRef, Str),
+    Suffix(ValueRef, Str),
+    Contains(ValueRef, Str),
     /// Some item of the list has a field that equals one of these values.
-    Some(Place, Str, Vec<Value>),
+    Some(ValueRef, Str, Vec<Value>),
     /// It is an update (there is an old object).
     Update,
     /// The value is a JSON object.
-    Object(Place),
+    Object(ValueRef),
 }
 
 impl Condition {
@@ -88,7 +88,7 @@ impl Condition {
         let map = doc.as_object().ok_or_else(|| bad("is no object"))?;
         let place = || {
             let text = map.get("at").and_then(Json::as_str).unwrap_or(".");
-            Place::parse(at, text)
+            ValueRef::parse(at, text)
         };
         let many = |list: &Json| -> Result<Vec<Condition>, CompileError> {
             list.as_array().ok_or_else(|| bad("needs a list"))?.iter().map(|one| Condition::build(at, one)).collect()
@@ -99,7 +99,7 @@ impl Condition {
         };
         let number = |json: &Json| json.as_u64().map(|n| n as usize).ok_or_else(|| bad("needs a number"));
         let values = |json: &Json| -> Result<Vec<Value>, CompileError> {
-            Ok(json.as_array().ok_or_else(|| bad("needs a list"))?.iter().map(constant).collect())
+            Ok(json.as_array().ok_or_else(|| bad("needs a list"))?.iter().map(to_value).collect())
         };
         let (key, value) = map
             .iter()
@@ -113,7 +113,7 @@ impl Condition {
                 let set = Condition::Set(place()?, map.get("pointer").and_then(Json::as_bool).unwrap_or(false));
                 if value.as_bool() == Some(false) { Condition::Not(Box::new(set)) } else { set }
             }
-            "is" => Condition::In(place()?, vec![constant(value)]),
+            "is" => Condition::In(place()?, vec![to_value(value)]),
             "in" => Condition::In(place()?, values(value)?),
             "count" => {
                 let min = map.get("min").map_or(Ok(1), number)?;
@@ -122,8 +122,8 @@ impl Condition {
             }
             "entries" => Condition::Entries(place()?, number(value)?),
             "less" => Condition::Less(place()?, value.as_i64().ok_or_else(|| bad("needs a number"))?),
-            "same" => Condition::Same(place()?, Place::parse(at, &text(value)?)?),
-            "over" => Condition::Over(place()?, Place::parse(at, &text(value)?)?),
+            "same" => Condition::Same(place()?, ValueRef::parse(at, &text(value)?)?),
+            "over" => Condition::Greater(place()?, ValueRef::parse(at, &text(value)?)?),
             "prefix" => Condition::Prefix(place()?, text(value)?),
             "suffix" => Condition::Suffix(place()?, text(value)?),
             "contains" => Condition::Contains(place()?, text(value)?),
@@ -155,8 +155,8 @@ impl Condition {
                 _ => *n == 0,
             },
             Condition::Less(place, n) => place.find(scope).as_i64().unwrap_or(0) < *n,
-            Condition::Same(a, b) => same(a.find(scope), b.find(scope)),
-            Condition::Over(a, b) => a.find(scope).as_i64().unwrap_or(0) > b.find(scope).as_i64().unwrap_or(0),
+            Condition::Same(a, b) => semantic_eq(a.find(scope), b.find(scope)),
+            Condition::Greater(a, b) => a.find(scope).as_i64().unwrap_or(0) > b.find(scope).as_i64().unwrap_or(0),
             Condition::Prefix(place, text) => place.find(scope).as_str().unwrap_or("").starts_with(text.as_str()),
             Condition::Suffix(place, text) => place.find(scope).as_str().unwrap_or("").ends_with(text.as_str()),
             Condition::Contains(place, text) => place.find(scope).as_str().unwrap_or("").contains(text.as_str()),

@@ -38,7 +38,7 @@ impl Enumeration {
         let value = Value::Str(Str::from(text));
         errors.push(match &self.invalid {
             Some(detail) => {
-                let detail = detail.about(scope.path, &value);
+                let detail = detail.render(scope.path, &value);
                 FieldError::invalid(scope.path.text(), value, detail)
             }
             None => FieldError::not_supported(scope.path.text(), value, &self.values),

@@ -1,7 +1,7 @@
 //! `fail`: always reports an error; the surrounding `when` decides whether it applies. Also `forbidden`: an error if
 //! the value is set.
 
-use super::condition::Place;
+use super::condition::ValueRef;
 use super::text::Text;
 use super::{Scope, is_unset};
 use crate::error::{CompileError, FieldError, Reason};
@@ -15,15 +15,15 @@ pub struct Fail {
     detail: Text,
     /// The child field that the error is reported on.
     report: Option<Str>,
-    shown: Shown,
+    shown: ValueDisplay,
     /// Only if the value is set (an empty list or string is not).
     if_set: bool,
 }
 
 #[derive(Debug)]
-enum Shown {
+enum ValueDisplay {
     Here,
-    At(Place),
+    At(ValueRef),
     Constant(Value),
 }
 
@@ -54,9 +54,9 @@ impl Fail {
             other => return Err(CompileError::new(at, format!("no reason is called {other}"))),
         };
         let shown = match (&doc.value, &doc.value_at) {
-            (Some(value), _) => Shown::Constant(super::constant(value)),
-            (None, Some(place)) => Shown::At(Place::parse(at, place)?),
-            (None, None) => Shown::Here,
+            (Some(value), _) => ValueDisplay::Constant(super::to_value(value)),
+            (None, Some(place)) => ValueDisplay::At(ValueRef::parse(at, place)?),
+            (None, None) => ValueDisplay::Here,
         };
         Ok(Self { reason, detail: doc.detail, report: doc.report, shown, if_set: doc.if_set })
     }
@@ -70,11 +70,11 @@ impl Fail {
             None => scope.path.text(),
         };
         let value = match &self.shown {
-            Shown::Here => scope.value.clone(),
-            Shown::At(place) => place.find(scope).clone(),
-            Shown::Constant(value) => value.clone(),
+            ValueDisplay::Here => scope.value.clone(),
+            ValueDisplay::At(place) => place.find(scope).clone(),
+            ValueDisplay::Constant(value) => value.clone(),
         };
-        let detail = self.detail.about(scope.path, &value);
+        let detail = self.detail.render(scope.path, &value);
         errors.push(FieldError { path, reason: self.reason, value: Some(value), detail });
     }
 }

@@ -15,7 +15,7 @@ impl First {
             rules: Vec<Json>,
         }
         let doc: Doc = super::read(at, doc)?;
-        builder.nodes(at, &doc.rules).map(Self)
+        builder.build_nodes(at, &doc.rules).map(Self)
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {

@@ -27,18 +27,18 @@ fn default_detail() -> Text {
 impl Immutable {
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let Some(old) = scope.old else { return };
-        if same(scope.value, old) || (self.once_set && is_unset(old)) {
+        if semantic_eq(scope.value, old) || (self.once_set && is_unset(old)) {
             return;
         }
         let reason = if self.forbidden { Reason::Forbidden } else { Reason::Invalid };
-        let value = shown(scope.value, old);
-        let detail = self.detail.about(scope.path, &value);
+        let value = display_value(scope.value, old);
+        let detail = self.detail.render(scope.path, &value);
         errors.push(FieldError { path: scope.path.text(), reason, value: Some(value), detail });
     }
 }
 
 /// The error shows a removed value as the zero value of its type, as in Go for fields that are not pointers.
-fn shown(value: &Value, old: &Value) -> Value {
+fn display_value(value: &Value, old: &Value) -> Value {
     match (value, old) {
         (Value::Null, Value::Str(_)) => Value::from(""),
         (value, _) => value.clone(),
@@ -46,7 +46,7 @@ fn shown(value: &Value, old: &Value) -> Value {
 }
 
 /// Whether two states of an object are the [`same`] apart from some fields.
-pub fn same_except(new: &Value, old: &Value, ignored: &[[&str; 2]]) -> bool {
+pub fn semantic_eq_except(new: &Value, old: &Value, ignored: &[[&str; 2]]) -> bool {
     let rest = |object: &Value| {
         let mut rest = object.clone();
         for path in ignored.iter().map(|path| &path[..]).chain([&["apiVersion"][..], &["kind"]]) {
@@ -54,19 +54,19 @@ pub fn same_except(new: &Value, old: &Value, ignored: &[[&str; 2]]) -> bool {
         }
         rest
     };
-    same(&rest(new), &rest(old))
+    semantic_eq(&rest(new), &rest(old))
 }
 
 /// Semantic equality of canonical values.
-pub fn same(a: &Value, b: &Value) -> bool {
-    same_in(a, b, false)
+pub fn semantic_eq(a: &Value, b: &Value) -> bool {
+    values_equal(a, b, false)
 }
 
-fn same_in(a: &Value, b: &Value, quantities: bool) -> bool {
+fn values_equal(a: &Value, b: &Value, quantities: bool) -> bool {
     match (a, b) {
-        (Value::Map(a), Value::Map(b)) => same_map(a, b, quantities),
+        (Value::Map(a), Value::Map(b)) => maps_equal(a, b, quantities),
         (Value::List(a), Value::List(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| same_in(a, b, quantities))
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| values_equal(a, b, quantities))
         }
         (Value::Str(x), Value::Str(y)) if quantities && x != y => {
             matches!((Quantity::parse(x), Quantity::parse(y)), (Ok(x), Ok(y)) if x == y)
@@ -77,11 +77,11 @@ fn same_in(a: &Value, b: &Value, quantities: bool) -> bool {
     }
 }
 
-fn same_map(a: &Map, b: &Map, quantities: bool) -> bool {
+fn maps_equal(a: &Map, b: &Map, quantities: bool) -> bool {
     let one = |key: &str, value: &Value, other: &Map| {
         let q = quantities || holds_quantities(key);
         match other.get(key) {
-            Some(other) => same_in(value, other, q),
+            Some(other) => values_equal(value, other, q),
             // For a field that may be absent: only an empty list or map equals an absent one.
             None => matches!(value, Value::Null) || matches!(value, Value::List(l) if l.is_empty()),
         }

@@ -28,7 +28,7 @@ impl Length {
         }
         let path = scope.path.text();
         errors.push(match &self.invalid {
-            Some(detail) => FieldError::invalid(path, scope.value.clone(), detail.about(scope.path, scope.value)),
+            Some(detail) => FieldError::invalid(path, scope.value.clone(), detail.render(scope.path, scope.value)),
             None if list => FieldError::too_many(path, len, self.max),
             None => FieldError::too_long(path, self.max),
         });

@@ -1,7 +1,7 @@
 //! `meta`: rules for ObjectMeta, on create (names and everything else), on update (fields that must not change), or of
 //! a template (labels, annotations).
 
-use super::immutable::same;
+use super::immutable::semantic_eq;
 use super::{NULL, Scope, selector};
 use crate::error::{CompileError, FieldError, quote};
 use crate::formats::{self, Format};
@@ -70,24 +70,28 @@ impl Meta {
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         match self {
             Meta::Create { name, namespaced, finalizers } => {
-                create(*name, *namespaced, scope, errors);
+                validate_create(*name, *namespaced, scope, errors);
                 check_finalizers(*finalizers, scope, errors);
             }
             Meta::Update(finalizers) => {
-                update(scope, errors);
+                validate_update(scope, errors);
                 if *finalizers == Finalizers::Standard {
-                    standard(scope.get("finalizers").as_list().unwrap_or(&[]), &scope.path.field("finalizers"), errors);
+                    validate_standard_finalizers(
+                        scope.get("finalizers").as_list().unwrap_or(&[]),
+                        &scope.path.field("finalizers"),
+                        errors,
+                    );
                 }
             }
             Meta::Template => {
-                selector::labels(scope.get("labels"), &scope.path.field("labels"), errors);
-                annotations(scope.get("annotations"), &scope.path.field("annotations"), errors);
+                selector::validate_labels(scope.get("labels"), &scope.path.field("labels"), errors);
+                validate_annotations(scope.get("annotations"), &scope.path.field("annotations"), errors);
             }
         }
     }
 }
 
-fn create(format: Format, namespaced: bool, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_create(format: Format, namespaced: bool, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let generate = scope.text("generateName");
     if !generate.is_empty() {
         for message in format(&formats::mask_trailing_dash(generate)) {
@@ -117,17 +121,17 @@ fn create(format: Format, namespaced: bool, scope: &Scope<'_>, errors: &mut Vec<
         let path = scope.path.child("generation");
         errors.push(FieldError::invalid(path, Value::Int(generation), "must be greater than or equal to 0"));
     }
-    common(scope, errors);
+    validate_common(scope, errors);
 }
 
-fn common(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
-    selector::labels(scope.get("labels"), &scope.path.field("labels"), errors);
-    annotations(scope.get("annotations"), &scope.path.field("annotations"), errors);
-    owners(scope.get("ownerReferences"), &scope.path.field("ownerReferences"), errors);
+fn validate_common(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+    selector::validate_labels(scope.get("labels"), &scope.path.field("labels"), errors);
+    validate_annotations(scope.get("annotations"), &scope.path.field("annotations"), errors);
+    validate_owners(scope.get("ownerReferences"), &scope.path.field("ownerReferences"), errors);
 }
 
 /// Keys are checked in lower case; for values there is only the limit of the total size.
-pub fn annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut size = 0;
     for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
         for message in formats::qualified_name(&key.to_lowercase()) {
@@ -140,7 +144,7 @@ pub fn annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
     }
 }
 
-fn owners(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_owners(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut controller: Option<String> = None;
     for owner in value.as_list().unwrap_or(&[]) {
         // Kubernetes' error names the list here, not its item.
@@ -186,7 +190,7 @@ fn check_finalizers(valid: Finalizers, scope: &Scope<'_>, errors: &mut Vec<Field
         }
     }
     if valid == Finalizers::Standard {
-        standard(list, path, errors);
+        validate_standard_finalizers(list, path, errors);
     }
     let has = |name: &str| list.iter().any(|f| f.as_str() == Some(name));
     if has("orphan") && has("foregroundDeletion") {
@@ -196,7 +200,7 @@ fn check_finalizers(valid: Finalizers, scope: &Scope<'_>, errors: &mut Vec<Field
 }
 
 /// A finalizer without a domain must be one of Kubernetes' own.
-fn standard(list: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
+fn validate_standard_finalizers(list: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for (index, finalizer) in list.iter().enumerate() {
         let text = finalizer.as_str().unwrap_or("");
         if !text.contains('/') && !matches!(text, "kubernetes" | "orphan" | "foregroundDeletion") {
@@ -206,7 +210,7 @@ fn standard(list: &[Value], path: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
+fn validate_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = |name: &str| scope.old.and_then(|old| old.get(name)).unwrap_or(&NULL);
     if !old("deletionTimestamp").is_null() {
         let known: std::collections::BTreeSet<_> =
@@ -243,7 +247,7 @@ fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let fixed = ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"];
     for field in fixed {
         let value = scope.get(field);
-        if same(value, old(field)) {
+        if semantic_eq(value, old(field)) {
             continue;
         }
         let shown = match (value, field) {
@@ -252,5 +256,5 @@ fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         };
         errors.push(FieldError::invalid(scope.path.child(field), shown, "field is immutable"));
     }
-    common(scope, errors);
+    validate_common(scope, errors);
 }

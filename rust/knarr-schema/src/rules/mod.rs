@@ -33,7 +33,7 @@ mod union;
 mod unique;
 mod when;
 
-pub(crate) use crate::doc::{constant, read};
+pub(crate) use crate::doc::{read, to_value};
 use crate::error::{CompileError, FieldError};
 use crate::library::Library;
 use crate::path::Path;
@@ -140,12 +140,12 @@ impl<'d> Builder<'d> {
         Ok(GroupId(self.names.len() - 1))
     }
 
-    pub fn nodes(&mut self, at: &str, docs: &[Json]) -> Result<Vec<Node>, CompileError> {
-        docs.iter().enumerate().map(|(index, doc)| self.node(&format!("{at}[{index}]"), doc)).collect()
+    pub fn build_nodes(&mut self, at: &str, docs: &[Json]) -> Result<Vec<Node>, CompileError> {
+        docs.iter().enumerate().map(|(index, doc)| self.build_node(&format!("{at}[{index}]"), doc)).collect()
     }
 
     /// Builds one node. `at` is its place in the document, for errors.
-    pub fn node(&mut self, at: &str, doc: &Json) -> Result<Node, CompileError> {
+    pub fn build_node(&mut self, at: &str, doc: &Json) -> Result<Node, CompileError> {
         let rule = doc.get("rule").and_then(Json::as_str).unwrap_or("");
         Ok(match rule {
             "at" => Node::At(at::At::build(at, doc, self)?),
@@ -180,7 +180,7 @@ impl<'d> Builder<'d> {
         while built.len() < self.names.len() {
             let name = self.names[built.len()];
             let docs = &self.docs[name];
-            built.push(self.nodes(&format!("rules/{name}"), docs)?);
+            built.push(self.build_nodes(&format!("rules/{name}"), docs)?);
         }
         Ok(Groups(built))
     }

@@ -27,14 +27,14 @@ impl Range {
         };
         if self.min.is_some_and(|min| number < min) || self.max.is_some_and(|max| number > max) {
             let detail = match &self.detail {
-                Some(detail) => detail.about(scope.path, &Value::Int(number)),
-                None => self.words(),
+                Some(detail) => detail.render(scope.path, &Value::Int(number)),
+                None => self.error_detail(),
             };
             errors.push(FieldError::invalid(scope.path.text(), Value::Int(number), detail));
         }
     }
 
-    fn words(&self) -> String {
+    fn error_detail(&self) -> String {
         match (self.min, self.max) {
             (Some(min), Some(max)) => format!("must be between {min} and {max}, inclusive"),
             (Some(1), None) => "must be greater than 0".into(),

@@ -2,7 +2,7 @@
 //! a volume.
 
 use super::Scope;
-use super::condition::Place;
+use super::condition::ValueRef;
 use super::text::Text;
 use crate::error::{CompileError, FieldError};
 use knarr_value::{Str, Value};
@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 
 #[derive(Debug)]
 pub struct Reference {
-    list: Place,
+    list: ValueRef,
     key: Str,
     /// The detail of an Invalid error, instead of Not found.
     invalid: Option<Text>,
@@ -28,7 +28,7 @@ impl Reference {
             invalid: Option<Text>,
         }
         let doc: Doc = super::read(at, doc)?;
-        Ok(Self { list: Place::parse(at, &doc.list)?, key: doc.key, invalid: doc.invalid })
+        Ok(Self { list: ValueRef::parse(at, &doc.list)?, key: doc.key, invalid: doc.invalid })
     }
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
@@ -40,7 +40,7 @@ impl Reference {
         let (path, value) = (scope.path.text(), Value::Str(Str::from(text)));
         errors.push(match &self.invalid {
             Some(detail) => {
-                let detail = detail.about(scope.path, &value);
+                let detail = detail.render(scope.path, &value);
                 FieldError::invalid(path, value, detail)
             }
             None => FieldError::not_found(path, value),

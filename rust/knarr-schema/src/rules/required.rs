@@ -27,7 +27,7 @@ impl Required {
             value => !self.pointer && is_unset(value),
         };
         if missing {
-            errors.push(FieldError::required(scope.path.text(), self.detail.about(scope.path, scope.value)));
+            errors.push(FieldError::required(scope.path.text(), self.detail.render(scope.path, scope.value)));
         }
     }
 }

@@ -38,7 +38,7 @@ impl<'a> Frame<'a> {
 
     /// Finds the last item with this name in a list. Long lists are indexed, because thousands of mounts may look up
     /// volumes.
-    pub fn named(&self, list: &'static [&'static str], name: &str) -> Option<&'a Value> {
+    pub fn find_by_name(&self, list: &'static [&'static str], name: &str) -> Option<&'a Value> {
         let items = self.value.path(list)?.as_list()?;
         if items.len() <= 16 {
             return items.iter().rfind(|item| item.str_at(&["name"]) == name);

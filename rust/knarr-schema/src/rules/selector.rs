@@ -26,16 +26,16 @@ impl Selector {
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         if self.labels {
-            return labels(scope.value, scope.path, errors);
+            return validate_labels(scope.value, scope.path, errors);
         }
-        labels(scope.get("matchLabels"), &scope.path.field("matchLabels"), errors);
+        validate_labels(scope.get("matchLabels"), &scope.path.field("matchLabels"), errors);
         let list = scope.path.field("matchExpressions");
         for (index, term) in scope.get("matchExpressions").as_list().unwrap_or(&[]).iter().enumerate() {
-            self.requirement(term, &list.index(index), errors);
+            self.validate_requirement(term, &list.index(index), errors);
         }
     }
 
-    fn requirement(&self, term: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+    fn validate_requirement(&self, term: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
         let values = term.get("values").and_then(Value::as_list).unwrap_or(&[]);
         let operator = term.get("operator").and_then(Value::as_str).unwrap_or("");
         match operator {
@@ -68,7 +68,7 @@ impl Selector {
 }
 
 /// Keys must be qualified names, values label values. Every error names the map, as in Kubernetes.
-pub fn labels(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
+pub fn validate_labels(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
         for message in formats::qualified_name(key) {
             errors.push(FieldError::invalid(path.text(), Value::Str(Str::from(&key[..])), message));

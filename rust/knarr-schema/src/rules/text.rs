@@ -44,7 +44,7 @@ impl From<&str> for Text {
 
 impl Text {
     /// Fills in the placeholders.
-    pub fn about(&self, path: &Path<'_>, value: &Value) -> String {
+    pub fn render(&self, path: &Path<'_>, value: &Value) -> String {
         match &self.0[..] {
             [] => String::new(),
             [Part::Words(words)] => words.clone(),
@@ -71,11 +71,11 @@ mod tests {
     fn placeholders_are_filled_with_value_and_field() {
         let spec = Path::ROOT.field("spec");
         let path = spec.field("replicas");
-        let say = |text: &str, value: Value| Text::from(text).about(&path, &value);
+        let say = |text: &str, value: Value| Text::from(text).render(&path, &value);
         assert_eq!(say("{field} {value} is no {kind}, {value}!", Value::Int(3)), "replicas 3 is no {kind}, 3!");
         assert_eq!(say("{value}", "a b".into()), "a b");
         assert_eq!(say("nothing {special}", Value::Null), "nothing {special}");
         assert_eq!(say("", Value::Null), "");
-        assert_eq!(Text::from("{field}").about(&path.index(2), &Value::Null), "replicas");
+        assert_eq!(Text::from("{field}").render(&path.index(2), &Value::Null), "replicas");
     }
 }

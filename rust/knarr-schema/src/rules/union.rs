@@ -29,7 +29,7 @@ impl Union {
         let doc: Doc = super::read(at, doc)?;
         let mut members = Vec::new();
         for (name, rules) in &doc.members {
-            members.push((name.clone(), builder.nodes(at, rules)?));
+            members.push((name.clone(), builder.build_nodes(at, rules)?));
         }
         Ok(Self { members, none: doc.none, many: doc.many })
     }
@@ -44,14 +44,14 @@ impl Union {
             count += 1;
             let path = scope.path.field(name);
             if count > 1 {
-                errors.push(FieldError::forbidden(path.text(), self.many.about(&path, value)));
+                errors.push(FieldError::forbidden(path.text(), self.many.render(&path, value)));
                 continue;
             }
             let old = scope.old.map(|old| old.get(name).unwrap_or(&super::NULL));
             Scope { value, old, path: &path, ..*scope }.run(rules, errors);
         }
         if let (0, Some(none)) = (count, &self.none) {
-            errors.push(FieldError::required(scope.path.text(), none.about(scope.path, scope.value)));
+            errors.push(FieldError::required(scope.path.text(), none.render(scope.path, scope.value)));
         }
     }
 }

@@ -108,7 +108,7 @@ impl Unique {
             };
             errors.push(match &self.invalid {
                 Some(detail) => {
-                    let detail = detail.about(&place, &value);
+                    let detail = detail.render(&place, &value);
                     FieldError::invalid(path, value, detail)
                 }
                 None => FieldError::duplicate(path, value),

@@ -27,8 +27,8 @@ impl When {
         let doc: Doc = super::read(at, doc)?;
         Ok(Self {
             condition: Condition::build(at, &doc.condition)?,
-            then: builder.nodes(at, &doc.then)?,
-            otherwise: builder.nodes(at, &doc.otherwise)?,
+            then: builder.build_nodes(at, &doc.then)?,
+            otherwise: builder.build_nodes(at, &doc.otherwise)?,
         })
     }
 

@@ -6,7 +6,7 @@ use knarr_value::Value;
 use super::{Row, time_since};
 
 /// The number of entries in a cell before `+ N more...`.
-const SHOWN_MAX: usize = 3;
+const ENTRIES_SHOWN_MAX: usize = 3;
 
 /// The items at a path; empty if it is not a list.
 pub fn list<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {
@@ -35,27 +35,27 @@ pub fn text_or(row: &Row<'_>, path: &[&str], missing: &str) -> Value {
 }
 
 /// The time since the object was created.
-pub fn age(row: &Row<'_>) -> Value {
+pub fn age_cell(row: &Row<'_>) -> Value {
     time_since(row.object.path(&["metadata", "creationTimestamp"]), row.now).into()
 }
 
 /// The time since the timestamp at the column's path.
-pub fn since(row: &Row<'_>) -> Value {
+pub fn since_cell(row: &Row<'_>) -> Value {
     time_since(at_path(row), row.now).into()
 }
 
 /// A number, or 0 if it is missing.
-pub fn integer(row: &Row<'_>) -> Value {
+pub fn integer_cell(row: &Row<'_>) -> Value {
     at_path(row).and_then(Value::as_i64).unwrap_or_default().into()
 }
 
 /// A flag, or false if it is missing.
-pub fn boolean(row: &Row<'_>) -> Value {
+pub fn boolean_cell(row: &Row<'_>) -> Value {
     at_path(row).and_then(Value::as_bool).unwrap_or_default().into()
 }
 
 /// The controller of an object: `statefulset.apps/web`.
-pub fn controller(row: &Row<'_>) -> Value {
+pub fn controller_cell(row: &Row<'_>) -> Value {
     let owners = list(row.object, &["metadata", "ownerReferences"]);
     let Some(owner) = owners.iter().find(|owner| owner.get("controller").and_then(Value::as_bool) == Some(true)) else {
         return "<none>".into();
@@ -68,7 +68,7 @@ pub fn controller(row: &Row<'_>) -> Value {
 }
 
 /// The number of entries in a list or map.
-pub fn count(row: &Row<'_>) -> Value {
+pub fn count_cell(row: &Row<'_>) -> Value {
     let n = match at_path(row) {
         Some(Value::List(items)) => items.len(),
         Some(Value::Map(map)) => map.len(),
@@ -78,13 +78,13 @@ pub fn count(row: &Row<'_>) -> Value {
 }
 
 /// The texts of a list.
-pub fn texts(row: &Row<'_>) -> Value {
+pub fn texts_cell(row: &Row<'_>) -> Value {
     let list = at_path(row).and_then(Value::as_list).unwrap_or_default();
     none_if_empty(list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
 }
 
 /// A selector that is a map of labels; `spec.selector` if the column has no path.
-pub fn selector_labels(row: &Row<'_>) -> Value {
+pub fn selector_labels_cell(row: &Row<'_>) -> Value {
     let selector = if row.path.is_empty() { row.object.path(&["spec", "selector"]) } else { at_path(row) };
     let selector = selector.and_then(Value::as_map);
     let mut pairs: Vec<String> =
@@ -94,11 +94,11 @@ pub fn selector_labels(row: &Row<'_>) -> Value {
 }
 
 /// The first few entries, and the number of further ones.
-pub fn with_more(shown: Vec<String>, count: usize) -> Value {
-    let text = shown.iter().take(SHOWN_MAX).cloned().collect::<Vec<_>>().join(",");
+pub fn join_truncated(shown: Vec<String>, count: usize) -> Value {
+    let text = shown.iter().take(ENTRIES_SHOWN_MAX).cloned().collect::<Vec<_>>().join(",");
     match count {
         0 => "<none>".into(),
-        n if n > SHOWN_MAX => format!("{text} + {} more...", n - SHOWN_MAX).into(),
+        n if n > ENTRIES_SHOWN_MAX => format!("{text} + {} more...", n - ENTRIES_SHOWN_MAX).into(),
         _ => text.into(),
     }
 }

@@ -29,14 +29,14 @@ pub type Cell = fn(&Row<'_>) -> Value;
 
 /// The cells for all kinds.
 pub const CELLS: &[(&str, Cell)] = &[
-    ("age", cells::age),
-    ("since", cells::since),
-    ("integer", cells::integer),
-    ("boolean", cells::boolean),
-    ("count", cells::count),
-    ("texts", cells::texts),
-    ("controller", cells::controller),
-    ("selector.labels", cells::selector_labels),
+    ("age", cells::age_cell),
+    ("since", cells::since_cell),
+    ("integer", cells::integer_cell),
+    ("boolean", cells::boolean_cell),
+    ("count", cells::count_cell),
+    ("texts", cells::texts_cell),
+    ("controller", cells::controller_cell),
+    ("selector.labels", cells::selector_labels_cell),
 ];
 
 /// How the cells of a column are computed.
@@ -79,11 +79,11 @@ impl Columns {
     }
 }
 
-const NAME: &str = "Name must be unique within a namespace. Is required when creating resources, although some resources may allow a \
+const NAME_DESCRIPTION: &str = "Name must be unique within a namespace. Is required when creating resources, although some resources may allow a \
                     client to request the generation of an appropriate name automatically. Name is primarily intended for creation \
                     idempotence and configuration definition. Cannot be updated. More info: \
                     https://kubernetes.io/docs/concepts/overview/working-with-objects/names#names";
-const CREATED: &str = "CreationTimestamp is a timestamp representing the server time when this object was created. It is not \
+const CREATED_DESCRIPTION: &str = "CreationTimestamp is a timestamp representing the server time when this object was created. It is not \
                        guaranteed to be set in happens-before order across separate operations. Clients may not set this value. It \
                        is represented in RFC3339 form and is in UTC.\n\nPopulated by the system. Read-only. Null for lists. More \
                        info: https://git.k8s.io/community/contributors/devel/sig-architecture/api-conventions.md#metadata";
@@ -101,8 +101,8 @@ impl Columns {
         };
         if self.0.is_empty() {
             return vec![
-                definition("Name", "string", "name", NAME, 0),
-                definition("Created At", "date", "", CREATED, 0),
+                definition("Name", "string", "name", NAME_DESCRIPTION, 0),
+                definition("Created At", "date", "", CREATED_DESCRIPTION, 0),
             ];
         }
         let docs = self.0.iter().map(|(doc, _)| doc);
@@ -118,15 +118,15 @@ impl Columns {
             .iter()
             .map(|(column, source)| match source {
                 Source::Cell(cell) => cell(&Row { object, now, path: &column.path }),
-                Source::Json(path) => found(&column.column_type, path.first(object), now),
-                Source::Plain => plain(column, object),
+                Source::Json(path) => custom_cell(&column.column_type, path.first(object), now),
+                Source::Plain => plain_cell(column, object),
             })
             .collect()
     }
 }
 
 /// A cell of a custom kind; null if its value is missing or has another type.
-fn found(column_type: &str, value: Option<&Value>, now: WallTime) -> Value {
+fn custom_cell(column_type: &str, value: Option<&Value>, now: WallTime) -> Value {
     let Some(value) = value else { return Value::Null };
     match (column_type, value) {
         ("string", Value::List(_) | Value::Map(_)) => value.to_string().into(),
@@ -144,7 +144,7 @@ fn found(column_type: &str, value: Option<&Value>, now: WallTime) -> Value {
 }
 
 /// A cell with the value at a path: unchanged for numbers and booleans, as text for strings and dates.
-fn plain(column: &ColumnDoc, object: &Value) -> Value {
+fn plain_cell(column: &ColumnDoc, object: &Value) -> Value {
     let value = column.path.split('.').filter(|p| !p.is_empty()).try_fold(object, |at, part| at.get(part));
     let missing = || {
         if column.column_type == "string" || !column.default.is_empty() {

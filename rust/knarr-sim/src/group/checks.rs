@@ -9,10 +9,10 @@ use crate::invariants::{Verdict, history, reads, recovery, watches};
 
 impl World {
     /// Checks everything that is visible of a process after each of its steps.
-    pub(super) fn look_at(&mut self, id: MemberId) -> Verdict {
+    pub(super) fn check_member(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         let Some(up) = &mut host.up else { return Ok(()) };
-        let reported = up.tape.from(up.looked_at);
+        let reported = up.tape.since(up.looked_at);
         up.looked_at += reported.len();
         let (group, machine) = (up.replica.group(), up.replica.machine());
         let (applied, digest) = (group.applied(), machine.digest());
@@ -27,29 +27,29 @@ impl World {
                 self.report.changes += 1;
             }
         }
-        if self.tells {
-            let line = format!("term {term}, led by {:?}, {:?}", group.leader(), group.membership().ids_of_voters());
+        if self.verbose {
+            let line = format!("term {term}, led by {:?}, {:?}", group.leader(), group.membership().voter_ids());
             if self.shown.get(&id) != Some(&line) {
-                println!("{} ms: member {id}: {line}, applied {applied} of {}", self.now, group.last());
+                println!("{} ms: member {id}: {line}, applied {applied} of {}", self.now, group.last_index());
                 self.shown.insert(id, line);
             }
         }
         for (revision, changes) in reported {
-            self.learn(revision, &changes)?;
+            self.record_revision(revision, &changes)?;
         }
         if leads {
             self.leaders.check(term, id)?;
         }
         self.agreement.check(id, applied, digest)?;
-        self.note(digest ^ term.0);
+        self.add_to_trace(digest ^ term.0);
         self.follow_members();
         Ok(())
     }
 
     /// Checks a revision that a member reports, and adds it to the model if it is new.
-    pub(super) fn learn(&mut self, revision: Revision, changes: &[Change]) -> Verdict {
+    pub(super) fn record_revision(&mut self, revision: Revision, changes: &[Change]) -> Verdict {
         if revision <= self.model.revision() {
-            return watches::same(&self.model, revision, changes);
+            return watches::check_same_changes(&self.model, revision, changes);
         }
         if revision != self.model.revision().next() {
             return Err(format!("revision {revision} comes after {}", self.model.revision()));
@@ -58,19 +58,19 @@ impl World {
         self.model.propose(changes.iter().map(|change| (change.key.clone(), value(change))).collect());
         let written = changes.iter().filter(|change| change.key.starts_with(b"by/")).filter_map(value);
         for write in written.filter_map(|value| clients::write_of(&value)) {
-            self.outcomes.happened(write, revision)?;
+            self.outcomes.record_applied(write, revision)?;
         }
         Ok(())
     }
 
     /// Checks that all members are back and that nothing was lost.
-    pub(super) fn end(&mut self) -> Verdict {
+    pub(super) fn check_final_state(&mut self) -> Verdict {
         let well = self.healed_at.unwrap_or(0) + HEALING_MS / 2;
         let mut seen = Vec::new();
         for host in self.hosts.values() {
             let (Some(up), Some(member)) = (&host.up, self.members.get(host.id)) else { continue };
             let machine = up.replica.machine();
-            seen.push(recovery::Seen {
+            seen.push(recovery::FinalState {
                 member: host.id,
                 votes: member.voter,
                 leads: up.replica.standing().leads,

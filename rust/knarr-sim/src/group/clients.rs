@@ -2,17 +2,17 @@
 
 use bytes::Bytes;
 use knarr_base::{MemberId, Revision, Rng, Term};
-use knarr_store::{Answer, Cmp, Command, Compare, KeySpace, Op, StoreError, Txn, encode_command};
+use knarr_store::{Cmp, Command, CommandOutcome, Compare, KeySpace, Op, StoreError, Txn, encode_command};
 
-use super::{ANSWER_MS, Event, GroupBug, Input, World, numbered};
-use crate::invariants::order::Began;
+use super::{CALL_TIMEOUT_MS, Event, GroupBug, Input, World, value_for_write};
+use crate::invariants::order::OperationStart;
 use crate::invariants::{Verdict, reads, watches};
 
 const SPACE: KeySpace = KeySpace::Cluster;
 
 /// A write that its client may repeat: it is guarded, so that it happens only once.
 #[derive(Clone, Debug)]
-pub(super) struct Again {
+pub(super) struct Retry {
     write: u64,
     guard: Revision,
 }
@@ -22,7 +22,7 @@ pub(super) struct Client {
     member: Option<MemberId>,
     /// The revision of its own key, if it knows it.
     known: Option<Revision>,
-    again: Option<Again>,
+    again: Option<Retry>,
 }
 
 #[derive(Debug)]
@@ -44,7 +44,7 @@ enum Operation {
 pub(super) struct Call {
     client: usize,
     pub member: MemberId,
-    began: Began,
+    began: OperationStart,
     what: Operation,
 }
 
@@ -68,7 +68,7 @@ fn own_key(client: usize) -> Bytes {
 
 impl World {
     /// A client does its next step.
-    pub(super) fn client(&mut self, index: usize) {
+    pub(super) fn step_client(&mut self, index: usize) {
         if self.resting {
             return;
         }
@@ -77,8 +77,8 @@ impl World {
         let stays = |id: &MemberId| !moves && self.hosts.get(id).is_some_and(|host| host.up.is_some() && !host.gone);
         let member = self.clients[index].member.filter(stays).or_else(|| self.any_host());
         self.clients[index].member = member;
-        let Some(member) = member else { return self.after(500, Event::Client(index)) };
-        let number = self.number();
+        let Some(member) = member else { return self.schedule_within(500, Event::Client(index)) };
+        let number = self.next_id();
         let (what, command) = self.choose(index, member, number);
         let input = match &command {
             None => Input::Read(number),
@@ -94,20 +94,20 @@ impl World {
             && self.term_of(member).is_none()
             && self.rng.chance(0.01)
         {
-            self.put(member, Input::Submit(0, command.clone())); // nobody is waiting for this one
+            self.deliver(member, Input::Submit(0, command.clone())); // nobody is waiting for this one
         }
-        if self.tells {
+        if self.verbose {
             println!("{} ms: member {member} takes call {number}: {what:?}", self.now);
         }
         self.calls.insert(number, Call { client: index, member, began: self.order.begin(), what });
-        self.at(self.now + ANSWER_MS, Event::Overdue(number));
-        self.put(member, input);
+        self.schedule_at(self.now + CALL_TIMEOUT_MS, Event::Overdue(number));
+        self.deliver(member, input);
     }
 
     fn choose(&mut self, index: usize, member: MemberId, number: u64) -> (Operation, Option<Command>) {
         let own = own_key(index);
         let shared = Bytes::from(format!("pods/{:02}", self.rng.below(self.keys)));
-        if let Some(Again { write, guard }) = self.clients[index].again.take() {
+        if let Some(Retry { write, guard }) = self.clients[index].again.take() {
             let what = Operation::Write { write, guard: Some(guard), again: true };
             return (what, Some(self.write(write, own, shared, Some(guard), None)));
         }
@@ -126,11 +126,11 @@ impl World {
     }
 
     fn write(&mut self, write: u64, own: Bytes, shared: Bytes, guard: Option<Revision>, term: Option<Term>) -> Command {
-        let mut then = vec![Op::Put { key: own.clone(), value: numbered(write, 0), lease: 0 }];
+        let mut then = vec![Op::Put { key: own.clone(), value: value_for_write(write, 0), lease: 0 }];
         then.push(if self.rng.chance(0.2) {
             Op::Delete { from: shared, to: None }
         } else {
-            Op::Put { key: shared, value: numbered(write, self.rng.below(self.value_bytes_max)), lease: 0 }
+            Op::Put { key: shared, value: value_for_write(write, self.rng.below(self.value_bytes_max)), lease: 0 }
         });
         let guard = guard.map(|revision| Compare::ModRevision { key: own, op: Cmp::Equal, revision });
         let compare = guard.into_iter().chain(term.map(|term| Compare::Term { term })).collect();
@@ -138,23 +138,25 @@ impl World {
     }
 
     /// Checks a member's response to a call.
-    pub(super) fn answered(&mut self, number: u64, answer: Result<Answer, StoreError>) -> Verdict {
+    pub(super) fn handle_response(&mut self, number: u64, answer: Result<CommandOutcome, StoreError>) -> Verdict {
         if number == 0 {
             return Ok(());
         }
         let Some(call) = self.calls.remove(&number) else {
             return Err("a call is answered twice".to_owned());
         };
-        self.note(number);
-        if self.tells {
+        self.add_to_trace(number);
+        if self.verbose {
             let words = match &answer {
-                Ok(Answer::Txn(outcome)) => format!("done: {}, revision {}", outcome.succeeded, outcome.revision),
-                Ok(Answer::Done) => "done".to_owned(),
+                Ok(CommandOutcome::Txn(outcome)) => {
+                    format!("done: {}, revision {}", outcome.succeeded, outcome.revision)
+                }
+                Ok(CommandOutcome::Done) => "done".to_owned(),
                 Err(error) => error.to_string(),
             };
             println!("{} ms: member {} answers call {number}: {words}", self.now, call.member);
         }
-        self.after(self.pause_ms, Event::Client(call.client));
+        self.schedule_within(self.pause_ms, Event::Client(call.client));
         let client = &mut self.clients[call.client];
         let now = self.now;
         let Some(host) = self.hosts.get_mut(&call.member) else { return Ok(()) };
@@ -174,7 +176,7 @@ impl World {
                 }
                 self.order.end(call.began, at, false)
             }
-            (Operation::Write { write, guard, again }, Ok(Answer::Txn(outcome))) => {
+            (Operation::Write { write, guard, again }, Ok(CommandOutcome::Txn(outcome))) => {
                 host.wrote_at = now;
                 client.known = outcome.succeeded.then_some(outcome.revision);
                 if outcome.succeeded {
@@ -192,7 +194,7 @@ impl World {
             }
             (Operation::Write { write, guard, .. }, Err(StoreError::OutcomeUnknown)) => {
                 client.known = None;
-                client.again = guard.map(|guard| Again { write, guard });
+                client.again = guard.map(|guard| Retry { write, guard });
                 client.member = None;
                 Ok(())
             }
@@ -203,7 +205,7 @@ impl World {
     }
 
     /// Ends the calls that waited for a process that has ended.
-    pub(super) fn lose_calls(&mut self, member: MemberId) {
+    pub(super) fn abort_calls(&mut self, member: MemberId) {
         let lost: Vec<u64> =
             self.calls.iter().filter(|(_, call)| call.member == member).map(|(number, _)| *number).collect();
         for number in lost {
@@ -211,20 +213,21 @@ impl World {
             let client = &mut self.clients[call.client];
             client.known = None;
             if let Operation::Write { write, guard: Some(guard), .. } = call.what {
-                client.again = Some(Again { write, guard });
+                client.again = Some(Retry { write, guard });
             }
-            self.after(100, Event::Client(call.client));
+            self.schedule_within(100, Event::Client(call.client));
         }
     }
 
     /// A watcher receives the changes of its member, and sometimes switches to another one.
-    pub(super) fn watcher(&mut self, index: usize) -> Verdict {
-        self.after(300, Event::Watcher(index));
+    pub(super) fn step_watcher(&mut self, index: usize) -> Verdict {
+        self.schedule_within(300, Event::Watcher(index));
         let leaves = self.rng.chance(0.1);
-        let here = self.watchers[index].at.filter(|(member, life, _)| !leaves && self.alive(*member, *life).is_some());
+        let here =
+            self.watchers[index].at.filter(|(member, life, _)| !leaves && self.running_host(*member, *life).is_some());
         let Some((member, life, position)) = here else { return self.resume_watch(index) };
         let Some(up) = self.hosts.get(&member).and_then(|host| host.up.as_ref()) else { return Ok(()) };
-        let told = up.tape.from(position);
+        let told = up.tape.since(position);
         self.watchers[index].at = Some((member, life, position + told.len()));
         let next = &mut self.watchers[index].next;
         for (revision, changes) in told {

@@ -17,23 +17,23 @@ impl World {
         let down: Vec<MemberId> = self.hosts.iter().filter(|(_, host)| host.up.is_none()).map(|(id, _)| *id).collect();
         for host in self.hosts.values() {
             if !host.disk.is_off() {
-                host.disk.keep_power();
+                host.disk.cancel_failure();
             }
-            host.disk.fill(false);
+            host.disk.set_full(false);
             host.disk.slow_down(0);
         }
         for id in down {
-            self.after(50, Event::Start(id));
+            self.schedule_within(50, Event::Start(id));
         }
-        self.at(self.now + HEALING_MS, Event::Rest);
+        self.schedule_at(self.now + HEALING_MS, Event::Rest);
     }
 
     /// Injects one fault, and plans the next.
-    pub(super) fn fault(&mut self) {
+    pub(super) fn inject_fault(&mut self) {
         if self.healed_at.is_some() {
             return;
         }
-        self.after(2 * self.fault_ms, Event::Fault);
+        self.schedule_within(2 * self.fault_ms, Event::Fault);
         let Some(id) = self.any_host() else { return };
         match self.rng.below(16) {
             0..=2 => self.partition(id),
@@ -56,18 +56,18 @@ impl World {
             }
             8 | 9 => {
                 let (full, slow) = (self.rng.chance(0.4), self.rng.below(200));
-                self.hosts[&id].disk.fill(full);
+                self.hosts[&id].disk.set_full(full);
                 self.hosts[&id].disk.slow_down(slow);
-                self.after(6_000, Event::Mend(id));
+                self.schedule_within(6_000, Event::Mend(id));
             }
             10 => {
                 // A connection is closed, while both of its hosts are running.
                 if let Some(other) = self.any_host().filter(|other| *other != id) {
-                    self.after(20, Event::Arrive(id, Input::HungUp(other)));
-                    self.after(20, Event::Arrive(other, Input::Unreachable(id)));
+                    self.schedule_within(20, Event::Arrive(id, Input::HungUp(other)));
+                    self.schedule_within(20, Event::Arrive(other, Input::Unreachable(id)));
                 }
             }
-            11 if self.rng.chance(0.5) => self.put(id, Input::HandOver),
+            11 if self.rng.chance(0.5) => self.deliver(id, Input::HandOver),
             11 => {
                 // Its process is paused for a while without knowing.
                 let until = self.now + self.rng.below(5_000);
@@ -94,8 +94,8 @@ impl World {
                     self.network.cut(*from, *to, until);
                     // A sender that gets no confirmation closes the connection after three seconds.
                     if until > self.now + 3_000 {
-                        self.at(self.now + 3_000, Event::Arrive(*to, Input::HungUp(*from)));
-                        self.at(self.now + 3_000, Event::Arrive(*from, Input::Unreachable(*to)));
+                        self.schedule_at(self.now + 3_000, Event::Arrive(*to, Input::HungUp(*from)));
+                        self.schedule_at(self.now + 3_000, Event::Arrive(*from, Input::Unreachable(*to)));
                     }
                 }
             }
@@ -116,7 +116,7 @@ impl World {
         if self.members.members.len() < *VOTERS.end() {
             let id = MemberId(self.members.last.0 + 1);
             let member = Member { id, name: format!("m{id}"), address: format!("m{id}"), voter: false };
-            self.put(asked, Input::Change(Change::Add(member)));
+            self.deliver(asked, Input::Change(Change::Add(member)));
         }
     }
 
@@ -124,8 +124,8 @@ impl World {
     fn remove_member(&mut self, asked: MemberId) {
         let members = &self.members.members;
         let removed = members[self.rng.below(members.len() as u64) as usize].id;
-        if self.members.ids_of_voters().len() > *VOTERS.start() {
-            self.put(asked, Input::Change(Change::Remove(removed)));
+        if self.members.voter_ids().len() > *VOTERS.start() {
+            self.deliver(asked, Input::Change(Change::Remove(removed)));
         }
     }
 }

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::{Disk, DiskErrorKind, File, MemberId, Net, Revision, SeededRng};
-use knarr_raft::{Change as MemberChange, Identity, Received, Snapshot, SnapshotWriter, snapshot};
-use knarr_replica::{Fatal, LEVEL, OpenError, Options, Replica};
-use knarr_store::{Answer, Change, KeySpace, Pin, Sink, StoreError};
+use knarr_raft::{Change as MemberChange, Identity, ReceivedSnapshot, Snapshot, SnapshotWriter, snapshot};
+use knarr_replica::{FatalError, LEVEL, OpenError, Options, Replica};
+use knarr_store::{Change, CommandOutcome, KeySpace, Pin, Sink, StoreError};
 use parking_lot::Mutex;
 
 use crate::disk::SimDisk;
@@ -18,7 +18,7 @@ pub(super) enum Input {
     Tick(u64),
     Message(Bytes),
     /// A snapshot with the message that offers it, and the transfer that delivered it.
-    Snapshot(Bytes, Received, u64),
+    Snapshot(Bytes, ReceivedSnapshot, u64),
     Level(MemberId),
     HungUp(MemberId),
     Unreachable(MemberId),
@@ -33,7 +33,7 @@ pub(super) enum Input {
 
 /// Why a process ended.
 #[derive(Debug)]
-pub(super) enum End {
+pub(super) enum Exit {
     /// Expected: a power loss, a kill, a full disk, or a necessary restart.
     Planned,
     /// The process ended because of a bug.
@@ -41,7 +41,7 @@ pub(super) enum End {
 }
 
 /// A message that a process sent, and the delay since it woke up.
-pub(super) struct Post {
+pub(super) struct OutgoingMessage {
     pub to: MemberId,
     pub message: Bytes,
     /// The snapshot file that is sent before the message.
@@ -51,9 +51,9 @@ pub(super) struct Post {
 
 /// What a process did when it woke up.
 #[derive(Default)]
-pub(super) struct Woke {
-    pub posts: Vec<Post>,
-    pub answers: Vec<(u64, Result<Answer, StoreError>)>,
+pub(super) struct StepOutput {
+    pub posts: Vec<OutgoingMessage>,
+    pub answers: Vec<(u64, Result<CommandOutcome, StoreError>)>,
     /// Transfers whose snapshots were processed.
     pub looked_at: Vec<u64>,
     /// It has started a snapshot.
@@ -62,19 +62,19 @@ pub(super) struct Woke {
 
 /// Records what a member reports to its watchers.
 #[derive(Default)]
-pub(super) struct Tape(Mutex<Vec<(Revision, Vec<Change>)>>);
+pub(super) struct ChangeLog(Mutex<Vec<(Revision, Vec<Change>)>>);
 
-impl Tape {
+impl ChangeLog {
     pub fn len(&self) -> usize {
         self.0.lock().len()
     }
 
-    pub fn from(&self, position: usize) -> Vec<(Revision, Vec<Change>)> {
+    pub fn since(&self, position: usize) -> Vec<(Revision, Vec<Change>)> {
         self.0.lock()[position..].to_vec()
     }
 }
 
-impl Sink for Tape {
+impl Sink for ChangeLog {
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]) {
         if space == KeySpace::Cluster {
             self.0.lock().push((revision, changes.to_vec()));
@@ -83,13 +83,13 @@ impl Sink for Tape {
 }
 
 /// A running process.
-pub(super) struct Up {
+pub(super) struct Process {
     pub replica: Replica<u64>,
     pub inbox: Vec<Input>,
     /// Whether it will wake up for the inputs in its inbox.
     pub woken: bool,
     pub busy_until: u64,
-    pub tape: Arc<Tape>,
+    pub tape: Arc<ChangeLog>,
     /// How much of the record has been checked.
     pub looked_at: usize,
     /// The snapshot that its other thread has to write.
@@ -101,7 +101,7 @@ pub(super) struct Host {
     pub disk: SimDisk,
     pub options: Options,
     pub rng: SeededRng,
-    pub up: Option<Up>,
+    pub up: Option<Process>,
     /// Counts its processes.
     pub life: u64,
     /// The duration of a tick on its clock.
@@ -118,19 +118,24 @@ pub(super) struct Host {
 /// The sending side of the network in a process.
 struct Outbox<'a> {
     disk: &'a SimDisk,
-    posts: Vec<Post>,
+    posts: Vec<OutgoingMessage>,
 }
 
 impl Net for Outbox<'_> {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
-        self.posts.push(Post { to, message: message.into(), file: None, after_ms: self.disk.spent_ms() });
+        self.posts.push(OutgoingMessage { to, message: message.into(), file: None, after_ms: self.disk.spent_ms() });
     }
 
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>) {
         let mut bytes = vec![0; file.len().unwrap_or(0) as usize];
         let read = file.read_at(0, &mut bytes).unwrap_or(0);
         bytes.truncate(read);
-        self.posts.push(Post { to, message: message.into(), file: Some(bytes), after_ms: self.disk.spent_ms() });
+        self.posts.push(OutgoingMessage {
+            to,
+            message: message.into(),
+            file: Some(bytes),
+            after_ms: self.disk.spent_ms(),
+        });
     }
 }
 
@@ -155,41 +160,42 @@ impl Host {
     }
 
     /// A new process opens the member's directory.
-    pub fn start(&mut self) -> Result<(), End> {
-        let disk: Arc<dyn Disk> = Arc::new(self.disk.of_process());
+    pub fn start(&mut self) -> Result<(), Exit> {
+        let disk: Arc<dyn Disk> = Arc::new(self.disk.process_handle());
         let rng = Box::new(self.rng.child(&format!("life {}", self.life)));
         let replica = Replica::open(disk, self.options.clone(), rng).map_err(exit_for_open_error)?;
-        let tape = Arc::new(Tape::default());
+        let tape = Arc::new(ChangeLog::default());
         replica.machine().subscribe(tape.clone());
-        self.up = Some(Up { replica, inbox: Vec::new(), woken: false, busy_until: 0, tape, looked_at: 0, begun: None });
+        self.up =
+            Some(Process { replica, inbox: Vec::new(), woken: false, busy_until: 0, tape, looked_at: 0, begun: None });
         Ok(())
     }
 
     /// The process handles its inputs, in the same order as the driver in `knarr-io`.
-    pub fn wake(&mut self) -> Result<Woke, End> {
-        let Some(up) = &mut self.up else { return Ok(Woke::default()) };
+    pub fn wake(&mut self) -> Result<StepOutput, Exit> {
+        let Some(up) = &mut self.up else { return Ok(StepOutput::default()) };
         up.woken = false;
-        let (mut woke, mut reads, mut written, mut commands) = (Woke::default(), Vec::new(), None, Vec::new());
+        let (mut woke, mut reads, mut written, mut commands) = (StepOutput::default(), Vec::new(), None, Vec::new());
         for input in std::mem::take(&mut up.inbox) {
             match input {
                 Input::Tick(passed) => up.replica.tick(passed),
                 Input::Message(message) => {
-                    up.replica.step(message).map_err(|error| End::Broken(format!("a message came as {error}")))?;
+                    up.replica.step(message).map_err(|error| Exit::Broken(format!("a message came as {error}")))?;
                 }
                 Input::Snapshot(message, received, transfer) => {
-                    let taken = up.replica.receive(message, received);
-                    taken.map_err(|error| End::Broken(format!("a snapshot's message came as {error}")))?;
+                    let taken = up.replica.receive_snapshot(message, received);
+                    taken.map_err(|error| Exit::Broken(format!("a snapshot's message came as {error}")))?;
                     woke.looked_at.push(transfer);
                 }
-                Input::Level(member) => up.replica.heard_level(member, LEVEL),
-                Input::HungUp(member) => up.replica.hung_up(member),
-                Input::Unreachable(member) => up.replica.unreachable(member),
-                Input::Sent(member, whole) => up.replica.sent(member, whole),
+                Input::Level(member) => up.replica.record_level(member, LEVEL),
+                Input::HungUp(member) => up.replica.report_disconnect(member),
+                Input::Unreachable(member) => up.replica.report_unreachable(member),
+                Input::Sent(member, whole) => up.replica.report_snapshot(member, whole),
                 Input::Change(change) => {
-                    let _ = up.replica.change(&change); // the caller checks the members, and repeats the request
+                    let _ = up.replica.propose_change(&change); // the caller checks the members, and repeats the request
                 }
                 Input::HandOver => {
-                    up.replica.hand_over();
+                    up.replica.transfer_leadership();
                 }
                 Input::Read(call) => reads.push(call),
                 Input::Submit(call, command) => commands.push((call, command)),
@@ -199,9 +205,9 @@ impl Host {
         reads.into_iter().for_each(|call| up.replica.read(call));
         let mut net = Outbox { disk: &self.disk, posts: Vec::new() };
         let mut work = |replica: &mut Replica<u64>| {
-            let output = replica.work(&mut net).map_err(exit_for_fatal_error)?;
+            let output = replica.process_ready(&mut net).map_err(exit_for_fatal_error)?;
             woke.answers.extend(output.answers);
-            if output.gap { Err(End::Planned) } else { Ok(()) }
+            if output.gap { Err(Exit::Planned) } else { Ok(()) }
         };
         for (call, command) in commands {
             if up.replica.submit(command, Some(call)) {
@@ -221,12 +227,12 @@ impl Host {
     }
 
     /// Writes the snapshot, as the maintenance thread would.
-    pub fn write_snapshot(&mut self) -> Result<(), End> {
+    pub fn write_snapshot(&mut self) -> Result<(), Exit> {
         let Some(up) = &mut self.up else { return Ok(()) };
         let Some((snapshot, pin)) = up.begun.take() else { return Ok(()) };
         let write = || {
             let mut writer = SnapshotWriter::new(&self.disk, &snapshot)?;
-            up.replica.machine().pages(&pin, |page| writer.page(&page))?;
+            up.replica.machine().write_pages(&pin, |page| writer.write_page(&page))?;
             writer.finish()
         };
         let bytes = match write() {
@@ -241,35 +247,35 @@ impl Host {
     }
 
     /// Maintains the history and the next segment, as the maintenance thread would.
-    pub fn look_after(&mut self) -> Result<(), End> {
+    pub fn maintain(&mut self) -> Result<(), Exit> {
         let Some(up) = &self.up else { return Ok(()) };
         let machine = up.replica.machine();
         let settled = machine.revision(KeySpace::Cluster);
         machine.maintain(|_| settled);
-        match up.replica.group().spare()() {
+        match up.replica.group().spare_segment_job()() {
             Err(error) if error.kind != DiskErrorKind::Full => Err(exit_for_disk_error(&error)),
             _ => Ok(()),
         }
     }
 }
 
-fn exit_for_disk_error(error: &knarr_base::DiskError) -> End {
+fn exit_for_disk_error(error: &knarr_base::DiskError) -> Exit {
     match error.kind {
-        DiskErrorKind::PowerLost | DiskErrorKind::Full => End::Planned,
-        _ => End::Broken(error.to_string()),
+        DiskErrorKind::PowerLost | DiskErrorKind::Full => Exit::Planned,
+        _ => Exit::Broken(error.to_string()),
     }
 }
 
-fn exit_for_fatal_error(fatal: Fatal) -> End {
+fn exit_for_fatal_error(fatal: FatalError) -> Exit {
     match fatal {
-        Fatal::Disk(error) => exit_for_disk_error(&error.0),
-        other => End::Broken(other.to_string()),
+        FatalError::Disk(error) => exit_for_disk_error(&error.0),
+        other => Exit::Broken(other.to_string()),
     }
 }
 
-fn exit_for_open_error(error: OpenError) -> End {
+fn exit_for_open_error(error: OpenError) -> Exit {
     match error {
         OpenError::Log(knarr_raft::OpenError::Disk(error)) => exit_for_disk_error(&error),
-        other => End::Broken(format!("does not come up: {other}")),
+        other => Exit::Broken(format!("does not come up: {other}")),
     }
 }

@@ -27,7 +27,7 @@ use crate::invariants::order::Order;
 use crate::invariants::outcomes::Outcomes;
 use crate::model::Model;
 use clients::{Call, Client, Watcher};
-use host::{End, Host, Input, Woke};
+use host::{Exit, Host, Input, StepOutput};
 use network::{Network, Transfer};
 
 /// The time after the last fault until all members must serve again.
@@ -36,7 +36,7 @@ const HEALING_MS: u64 = 8_000;
 const SETTLING_MS: u64 = 2_000;
 /// The maximum duration of a call. Callers are promised a result after five seconds, unless the process is paused (for
 /// up to five more).
-const ANSWER_MS: u64 = 12_000;
+const CALL_TIMEOUT_MS: u64 = 12_000;
 
 /// A reintroduced bug of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +139,7 @@ struct World {
     resting: bool,
     over: bool,
     /// Whether to print each step, and the last printed state of each member.
-    tells: bool,
+    verbose: bool,
     shown: BTreeMap<MemberId, String>,
     model: Model,
     leaders: Leaders,
@@ -156,8 +156,8 @@ pub fn run_group(seed: u64, members: u64, bug: GroupBug) -> Result<GroupReport, 
 }
 
 /// Like [`run_group`], and prints each step.
-pub fn tell_group(seed: u64, members: u64) -> Result<GroupReport, String> {
-    simulate(World { tells: true, ..World::new(seed, members, GroupBug::None) }, seed, members)
+pub fn run_group_verbose(seed: u64, members: u64) -> Result<GroupReport, String> {
+    simulate(World { verbose: true, ..World::new(seed, members, GroupBug::None) }, seed, members)
 }
 
 fn simulate(mut world: World, seed: u64, members: u64) -> Result<GroupReport, String> {
@@ -216,7 +216,7 @@ impl World {
             healed_at: None,
             resting: false,
             over: false,
-            tells: false,
+            verbose: false,
             shown: BTreeMap::new(),
             model: Model::default(),
             leaders: Leaders::default(),
@@ -233,29 +233,29 @@ impl World {
             world.hosts[&MemberId(1)].disk.lie_about_syncs();
         }
         for client in 0..world.clients.len() {
-            world.after(500, Event::Client(client));
+            world.schedule_within(500, Event::Client(client));
         }
         for watcher in 0..world.watchers.len() {
-            world.after(500, Event::Watcher(watcher));
+            world.schedule_within(500, Event::Watcher(watcher));
         }
-        world.after(2_000, Event::Fault);
+        world.schedule_within(2_000, Event::Fault);
         let length = 3_000 + world.rng.below(20_000);
-        world.at(length, Event::Heal);
+        world.schedule_at(length, Event::Heal);
         world
     }
 
-    fn at(&mut self, time: u64, event: Event) {
+    fn schedule_at(&mut self, time: u64, event: Event) {
         self.scheduled += 1;
         self.queue.insert((time.max(self.now), self.scheduled), event);
     }
 
     /// A random time within the next `most` milliseconds.
-    fn after(&mut self, most: u64, event: Event) {
+    fn schedule_within(&mut self, most: u64, event: Event) {
         let time = self.now + 1 + self.rng.below(most);
-        self.at(time, event);
+        self.schedule_at(time, event);
     }
 
-    fn number(&mut self) -> u64 {
+    fn next_id(&mut self) -> u64 {
         self.numbers += 1;
         self.numbers
     }
@@ -264,14 +264,14 @@ impl World {
         let tick_ms = 45 + self.rng.below(11);
         let identity = Identity { id, founders: self.founders.clone() };
         self.hosts.insert(id, Host::new(identity, self.options.clone(), tick_ms, &self.root));
-        self.after(50, Event::Start(id));
+        self.schedule_within(50, Event::Start(id));
     }
 
     fn run(&mut self) -> Verdict {
         while !self.over {
             self.step()?;
         }
-        self.end()
+        self.check_final_state()
     }
 
     /// The next event.
@@ -288,7 +288,7 @@ impl World {
         // Enough calls that some of them wait at a remaining member.
         while self.clients.len() < 10 {
             self.clients.push(Client::default());
-            self.after(500, Event::Client(self.clients.len() - 1));
+            self.schedule_within(500, Event::Client(self.clients.len() - 1));
         }
         let leads = |host: &&Host| host.up.as_ref().is_some_and(|up| up.replica.standing().leads);
         let begins = 4_000 + self.rng.below(1_000);
@@ -317,57 +317,57 @@ impl World {
     fn handle(&mut self, event: Event) -> Verdict {
         match event {
             Event::Tick(id, life) => {
-                if let Some(tick_ms) = self.alive(id, life).map(|host| host.tick_ms) {
-                    self.put(id, Input::Tick(1));
-                    self.at(self.now + tick_ms, Event::Tick(id, life));
+                if let Some(tick_ms) = self.running_host(id, life).map(|host| host.tick_ms) {
+                    self.deliver(id, Input::Tick(1));
+                    self.schedule_at(self.now + tick_ms, Event::Tick(id, life));
                 }
             }
             Event::Wake(id, life) => {
                 let now = self.now;
-                if let Some(host) = self.alive(id, life) {
+                if let Some(host) = self.running_host(id, life) {
                     // It was paused meanwhile, or its disk was slow.
                     if let Some(until) = host.up.as_ref().map(|up| up.busy_until).filter(|until| *until > now) {
-                        self.at(until, Event::Wake(id, life));
+                        self.schedule_at(until, Event::Wake(id, life));
                         return Ok(());
                     }
                     let woke = host.wake();
-                    return self.woke(id, woke);
+                    return self.handle_output(id, woke);
                 }
             }
-            Event::Arrive(id, input) => self.put(id, input),
+            Event::Arrive(id, input) => self.deliver(id, input),
             Event::Tell(id, life, input) => {
-                if self.alive(id, life).is_some() {
-                    self.put(id, input);
+                if self.running_host(id, life).is_some() {
+                    self.deliver(id, input);
                 }
             }
-            Event::Piece(transfer) => return self.piece(transfer),
-            Event::Forgotten(transfer) => self.sent(transfer, false),
+            Event::Piece(transfer) => return self.deliver_piece(transfer),
+            Event::Forgotten(transfer) => self.finish_transfer(transfer, false),
             Event::WriteSnapshot(id, life) => {
-                if let Some(host) = self.alive(id, life) {
+                if let Some(host) = self.running_host(id, life) {
                     let written = host.write_snapshot();
                     self.handle_exit(id, written.err())?;
                     self.wake(id);
                 }
             }
             Event::LookAfter(id, life) => {
-                if let Some(host) = self.alive(id, life) {
-                    let done = host.look_after();
+                if let Some(host) = self.running_host(id, life) {
+                    let done = host.maintain();
                     self.handle_exit(id, done.err())?;
-                    self.after(3_000, Event::LookAfter(id, life));
+                    self.schedule_within(3_000, Event::LookAfter(id, life));
                 }
             }
             Event::Start(id) => return self.start(id),
-            Event::Client(client) => self.client(client),
-            Event::Watcher(watcher) => return self.watcher(watcher),
+            Event::Client(client) => self.step_client(client),
+            Event::Watcher(watcher) => return self.step_watcher(watcher),
             Event::Overdue(call) => {
                 if let Some(call) = self.calls.get(&call) {
                     return Err(format!("member {} has forgotten a call: {call:?}", call.member));
                 }
             }
-            Event::Fault => self.fault(),
+            Event::Fault => self.inject_fault(),
             Event::Mend(id) => {
                 if let Some(host) = self.hosts.get(&id) {
-                    host.disk.fill(false);
+                    host.disk.set_full(false);
                     host.disk.slow_down(0);
                 }
             }
@@ -375,19 +375,19 @@ impl World {
             Event::Rest if self.resting => self.over = true,
             Event::Rest => {
                 self.resting = true;
-                self.at(self.now + SETTLING_MS, Event::Rest);
+                self.schedule_at(self.now + SETTLING_MS, Event::Rest);
             }
         }
         Ok(())
     }
 
     /// The host, while this process is running on it.
-    fn alive(&mut self, id: MemberId, life: u64) -> Option<&mut Host> {
+    fn running_host(&mut self, id: MemberId, life: u64) -> Option<&mut Host> {
         self.hosts.get_mut(&id).filter(|host| host.life == life && host.up.is_some())
     }
 
     /// Adds an input for the process that a host runs, if there is one.
-    fn put(&mut self, id: MemberId, input: Input) {
+    fn deliver(&mut self, id: MemberId, input: Input) {
         if let Some(up) = self.hosts.get_mut(&id).and_then(|host| host.up.as_mut()) {
             // A busy process gets one input for all of its ticks.
             match (up.inbox.iter_mut().find(|known| matches!(known, Input::Tick(_))), &input) {
@@ -405,7 +405,7 @@ impl World {
         if let Some(up) = host.up.as_mut().filter(|up| !up.woken && !up.inbox.is_empty()) {
             up.woken = true;
             let (time, life) = (up.busy_until.max(now), host.life);
-            self.at(time, Event::Wake(id, life));
+            self.schedule_at(time, Event::Wake(id, life));
         }
     }
 
@@ -415,7 +415,7 @@ impl World {
         if std::mem::take(&mut host.loses_power) {
             host.disk.power_cycle()
         } else {
-            host.disk.revive()
+            host.disk.restart_process()
         }
         host.life += 1;
         let (life, tick_ms) = (host.life, host.tick_ms);
@@ -428,26 +428,26 @@ impl World {
             let missed = up.replica.machine().history(KeySpace::Cluster, self.model.revision().next());
             let missed = missed.map_err(|error| format!("member {id} starts and has no history: {error}"))?;
             for of_one in missed.chunk_by(|one, next| one.revision == next.revision) {
-                self.learn(of_one[0].revision, of_one)?;
+                self.record_revision(of_one[0].revision, of_one)?;
             }
         }
-        self.after(tick_ms, Event::Tick(id, life));
-        self.after(1_000, Event::LookAfter(id, life));
+        self.schedule_within(tick_ms, Event::Tick(id, life));
+        self.schedule_within(1_000, Event::LookAfter(id, life));
         // Connections are established, and each side reports what it knows.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         for other in others {
-            self.after(100, Event::Arrive(other, Input::Level(id)));
-            self.after(100, Event::Tell(id, life, Input::Level(other)));
+            self.schedule_within(100, Event::Arrive(other, Input::Level(id)));
+            self.schedule_within(100, Event::Tell(id, life, Input::Level(other)));
         }
-        self.look_at(id)
+        self.check_member(id)
     }
 
     /// Checks whether a process has ended.
-    fn handle_exit(&mut self, id: MemberId, end: Option<End>) -> Verdict {
+    fn handle_exit(&mut self, id: MemberId, end: Option<Exit>) -> Verdict {
         match end {
             None => Ok(()),
-            Some(End::Broken(words)) => Err(format!("member {id}: {words}")),
-            Some(End::Planned) => {
+            Some(Exit::Broken(words)) => Err(format!("member {id}: {words}")),
+            Some(Exit::Planned) => {
                 self.stop(id);
                 Ok(())
             }
@@ -458,10 +458,10 @@ impl World {
     fn stop(&mut self, id: MemberId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         self.report.ends += 1;
-        if self.tells {
+        if self.verbose {
             println!("{} ms: member {id}: ends", self.now);
         }
-        host.disk.cut_off();
+        host.disk.kill_process();
         host.up = None;
         let gone = host.gone;
         // Its connections are closed, and the others notice: immediately, if its machine is running.
@@ -469,41 +469,41 @@ impl World {
         let within = if self.hosts[&id].loses_power { 4_000 } else { 20 };
         for other in others {
             if !self.network.is_cut(id, other, self.now) {
-                self.after(within, Event::Arrive(other, Input::HungUp(id)));
-                self.after(within, Event::Arrive(other, Input::Unreachable(id)));
+                self.schedule_within(within, Event::Arrive(other, Input::HungUp(id)));
+                self.schedule_within(within, Event::Arrive(other, Input::Unreachable(id)));
             }
         }
         let broken = self.transfers.iter().filter(|(_, transfer)| transfer.to == id && transfer.to_life.is_some());
         for transfer in broken.map(|(number, _)| *number).collect::<Vec<_>>() {
-            self.sent(transfer, false);
+            self.finish_transfer(transfer, false);
         }
-        self.lose_calls(id);
+        self.abort_calls(id);
         if !gone {
             let pause = if self.rng.chance(0.3) { 8_000 } else { 500 };
             let pause = if self.healed_at.is_some() { 50 } else { pause };
-            self.after(pause, Event::Start(id));
+            self.schedule_within(pause, Event::Start(id));
         }
     }
 
-    fn woke(&mut self, id: MemberId, woke: Result<Woke, End>) -> Verdict {
+    fn handle_output(&mut self, id: MemberId, woke: Result<StepOutput, Exit>) -> Verdict {
         let woke = match woke {
             Ok(woke) => woke,
             // Nobody saw its last results; what it applied is checked with the next process.
             Err(end) => return self.handle_exit(id, Some(end)),
         };
-        self.look_at(id)?;
+        self.check_member(id)?;
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         let (spent, life) = (host.disk.take_spent_ms(), host.life);
         let Some(up) = &mut host.up else { return Ok(()) }; // it is not a member any more, and was switched off
         up.busy_until = self.now + spent;
         if woke.begun {
-            self.after(300, Event::WriteSnapshot(id, life));
+            self.schedule_within(300, Event::WriteSnapshot(id, life));
         }
         for post in woke.posts {
             let sent = self.now + post.after_ms;
             let Some(file) = post.file else {
                 for time in self.network.arrivals(id, post.to, sent) {
-                    self.at(time, Event::Arrive(post.to, Input::Message(post.message.clone())));
+                    self.schedule_at(time, Event::Arrive(post.to, Input::Message(post.message.clone())));
                 }
                 continue;
             };
@@ -517,16 +517,16 @@ impl World {
                 offset: 0,
                 incoming: None,
             };
-            let number = self.number();
+            let number = self.next_id();
             self.transfers.insert(number, transfer);
-            self.after(20, Event::Piece(number));
+            self.schedule_within(20, Event::Piece(number));
         }
         for transfer in woke.looked_at {
             self.report.snapshots += 1;
-            self.sent(transfer, true);
+            self.finish_transfer(transfer, true);
         }
         for (call, answer) in woke.answers {
-            self.answered(call, answer)?;
+            self.handle_response(call, answer)?;
         }
         Ok(())
     }
@@ -542,14 +542,14 @@ impl World {
             let knows = |(other, host): (&MemberId, &Host)| {
                 let up = host.up.as_ref();
                 *other != id
-                    && up.is_some_and(|up| up.replica.membership().removed(id) && !self.members.removed(*other))
+                    && up.is_some_and(|up| up.replica.membership().was_removed(id) && !self.members.was_removed(*other))
             };
             self.hosts.iter().any(knows)
         };
         let removed: BTreeSet<MemberId> = self
             .hosts
             .iter()
-            .filter(|(id, host)| !host.gone && self.members.removed(**id) && told(**id))
+            .filter(|(id, host)| !host.gone && self.members.was_removed(**id) && told(**id))
             .map(|(id, _)| *id)
             .collect();
         for id in removed {
@@ -563,13 +563,13 @@ impl World {
         }
     }
 
-    fn note(&mut self, what: u64) {
+    fn add_to_trace(&mut self, what: u64) {
         self.report.trace = mix(self.report.trace ^ what ^ self.now);
     }
 
     /// A random host with a running process; None if there is none.
     fn any_host(&mut self) -> Option<MemberId> {
-        let alive = |host: &&Host| host.up.is_some() && !host.gone && !self.members.removed(host.id);
+        let alive = |host: &&Host| host.up.is_some() && !host.gone && !self.members.was_removed(host.id);
         let alive: Vec<MemberId> = self.hosts.values().filter(alive).map(|host| host.id).collect();
         let at = self.rng.below(alive.len() as u64) as usize;
         alive.get(at).copied()
@@ -583,7 +583,7 @@ impl World {
 }
 
 /// A value that identifies its write.
-fn numbered(write: u64, length: u64) -> Bytes {
+fn value_for_write(write: u64, length: u64) -> Bytes {
     let mut value = write.to_le_bytes().to_vec();
     value.resize(8 + length as usize, write as u8);
     value.into()

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use knarr_base::{Disk, MemberId, Rng, SeededRng};
-use knarr_raft::{Incoming, OpenError, Piece};
+use knarr_raft::{OpenError, Piece, SnapshotReceiver};
 
 use super::{Event, Input, World};
 use crate::invariants::Verdict;
@@ -71,43 +71,43 @@ pub(super) struct Transfer {
     pub message: Bytes,
     pub file: Bytes,
     pub offset: usize,
-    pub incoming: Option<Incoming>,
+    pub incoming: Option<SnapshotReceiver>,
 }
 
 impl World {
     /// The next piece of a snapshot file reaches its receiver, or fails to.
-    pub(super) fn piece(&mut self, number: u64) -> Verdict {
+    pub(super) fn deliver_piece(&mut self, number: u64) -> Verdict {
         let piece_bytes = 1 + self.rng.below(20_000) as usize;
         let Some(transfer) = self.transfers.get_mut(&number) else { return Ok(()) };
         let (from, to) = (transfer.from, transfer.to);
         let cut = self.network.is_cut(from, to, self.now) || self.network.is_cut(to, from, self.now);
         let host = self.hosts.get_mut(&to).filter(|host| host.up.is_some());
         let Some(host) = host.filter(|host| !cut && transfer.to_life.is_none_or(|life| life == host.life)) else {
-            self.sent(number, false);
+            self.finish_transfer(number, false);
             return Ok(());
         };
         transfer.to_life = Some(host.life);
-        let disk: Arc<dyn Disk> = Arc::new(host.disk.of_process());
+        let disk: Arc<dyn Disk> = Arc::new(host.disk.process_handle());
         let end = (transfer.offset + piece_bytes).min(transfer.file.len());
         let piece = Piece { offset: transfer.offset as u64, data: transfer.file.slice(transfer.offset..end) };
         transfer.offset = end;
-        let incoming = transfer.incoming.take().map_or_else(|| Incoming::new(disk), Ok);
-        let taken = incoming.and_then(|mut incoming| Ok(incoming.take(&piece)?.then_some(incoming)));
+        let incoming = transfer.incoming.take().map_or_else(|| SnapshotReceiver::new(disk), Ok);
+        let taken = incoming.and_then(|mut incoming| Ok(incoming.write_piece(&piece)?.then_some(incoming)));
         match taken {
             Ok(Some(incoming)) if end < transfer.file.len() => {
                 transfer.incoming = Some(incoming);
-                self.after(20, Event::Piece(number));
+                self.schedule_within(20, Event::Piece(number));
             }
             Ok(Some(incoming)) => match incoming.finish() {
                 Ok(received) => {
                     let message = transfer.message.clone();
-                    self.put(to, Input::Snapshot(message, received, number));
-                    self.after(4_000, Event::Forgotten(number));
+                    self.deliver(to, Input::Snapshot(message, received, number));
+                    self.schedule_within(4_000, Event::Forgotten(number));
                 }
-                Err(OpenError::Disk(_)) => self.sent(number, false),
+                Err(OpenError::Disk(_)) => self.finish_transfer(number, false),
                 Err(error) => return Err(format!("member {to} was sent a snapshot by {from}: {error}")),
             },
-            Ok(None) | Err(_) => self.sent(number, false),
+            Ok(None) | Err(_) => self.finish_transfer(number, false),
         }
         if self.hosts[&to].disk.is_off() && self.hosts[&to].up.is_some() {
             self.stop(to);
@@ -116,11 +116,14 @@ impl World {
     }
 
     /// A transfer has ended, and its sender is notified.
-    pub(super) fn sent(&mut self, number: u64, whole: bool) {
+    pub(super) fn finish_transfer(&mut self, number: u64, whole: bool) {
         if let Some(transfer) = self.transfers.remove(&number) {
             let cut = self.network.is_cut(transfer.to, transfer.from, self.now);
             let within = if cut { 4_000 } else { 20 };
-            self.after(within, Event::Tell(transfer.from, transfer.from_life, Input::Sent(transfer.to, whole && !cut)));
+            self.schedule_within(
+                within,
+                Event::Tell(transfer.from, transfer.from_life, Input::Sent(transfer.to, whole && !cut)),
+            );
         }
     }
 }

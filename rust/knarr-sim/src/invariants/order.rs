@@ -18,17 +18,17 @@ pub struct Order {
 
 /// An operation that has begun, and what was known then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Began(Revision);
+pub struct OperationStart(Revision);
 
 impl Order {
     /// An operation begins.
     #[must_use]
-    pub fn begin(&self) -> Began {
-        Began(self.told)
+    pub fn begin(&self) -> OperationStart {
+        OperationStart(self.told)
     }
 
     /// The response: it read state `at`, or (`wrote`) created it.
-    pub fn end(&mut self, began: Began, at: Revision, wrote: bool) -> Verdict {
+    pub fn end(&mut self, began: OperationStart, at: Revision, wrote: bool) -> Verdict {
         self.told = self.told.max(at);
         if at > began.0 || at == began.0 && !wrote {
             return Ok(());

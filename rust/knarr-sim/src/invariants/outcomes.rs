@@ -19,7 +19,7 @@ pub struct Outcomes {
 
 impl Outcomes {
     /// The store's history contains the write at `revision`.
-    pub fn happened(&mut self, write: u64, revision: Revision) -> Verdict {
+    pub fn record_applied(&mut self, write: u64, revision: Revision) -> Verdict {
         if let Some(before) = self.happened.insert(write, revision) {
             return Err(format!("write {write} happened twice, at revisions {before} and {revision}"));
         }
@@ -70,14 +70,14 @@ mod tests {
     #[test]
     fn can_fail() {
         let mut outcomes = Outcomes::default();
-        assert!(outcomes.happened(1, Revision(2)).is_ok());
+        assert!(outcomes.record_applied(1, Revision(2)).is_ok());
         outcomes.acknowledge(1, Some(Revision(2)));
         assert!(outcomes.check().is_ok());
-        assert!(outcomes.happened(1, Revision(3)).is_err(), "twice");
+        assert!(outcomes.record_applied(1, Revision(3)).is_err(), "twice");
         assert!(outcomes.check().is_err(), "another revision than was told");
         assert!(outcomes.refuse(1).is_err());
         assert!(outcomes.refuse(2).is_ok());
-        assert!(outcomes.happened(2, Revision(4)).is_err());
+        assert!(outcomes.record_applied(2, Revision(4)).is_err());
         let mut lost = Outcomes::default();
         lost.acknowledge(3, None);
         assert!(lost.check().is_err());

@@ -8,7 +8,7 @@ use super::Verdict;
 
 /// The state of a member, some time after the last fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seen {
+pub struct FinalState {
     pub member: MemberId,
     pub votes: bool,
     pub leads: bool,
@@ -19,7 +19,7 @@ pub struct Seen {
 }
 
 /// `members`: the expected number. `seen`: the existing ones.
-pub fn check(members: usize, seen: &[Seen]) -> Verdict {
+pub fn check(members: usize, seen: &[FinalState]) -> Verdict {
     if seen.len() != members {
         return Err(format!("{} of {members} members are there", seen.len()));
     }
@@ -44,14 +44,14 @@ mod tests {
     #[test]
     fn can_fail() {
         let good =
-            Seen { member: MemberId(1), votes: true, leads: true, served: true, applied: LogIndex(9), digest: 1 };
-        let other = Seen { member: MemberId(2), leads: false, ..good };
+            FinalState { member: MemberId(1), votes: true, leads: true, served: true, applied: LogIndex(9), digest: 1 };
+        let other = FinalState { member: MemberId(2), leads: false, ..good };
         assert!(check(2, &[good, other]).is_ok());
         assert!(check(3, &[good, other]).is_err());
         assert!(check(2, &[other, other]).is_err() && check(2, &[good, good]).is_err());
-        assert!(check(2, &[good, Seen { votes: false, ..other }]).is_err());
-        assert!(check(2, &[good, Seen { served: false, ..other }]).is_err());
-        assert!(check(2, &[good, Seen { applied: LogIndex(8), ..other }]).is_err());
-        assert!(check(2, &[good, Seen { digest: 2, ..other }]).is_err());
+        assert!(check(2, &[good, FinalState { votes: false, ..other }]).is_err());
+        assert!(check(2, &[good, FinalState { served: false, ..other }]).is_err());
+        assert!(check(2, &[good, FinalState { applied: LogIndex(8), ..other }]).is_err());
+        assert!(check(2, &[good, FinalState { digest: 2, ..other }]).is_err());
     }
 }

@@ -13,11 +13,11 @@ pub fn check(model: &Model, next: Revision, revision: Revision, changes: &[Chang
     if revision != next {
         return Err(format!("a watcher waits for revision {next} and hears of {revision}"));
     }
-    same(model, revision, changes)
+    check_same_changes(model, revision, changes)
 }
 
 /// Checks that all members report the same changes for a revision.
-pub fn same(model: &Model, revision: Revision, changes: &[Change]) -> Verdict {
+pub fn check_same_changes(model: &Model, revision: Revision, changes: &[Change]) -> Verdict {
     let told = changes.iter().map(|change| (&change.key, change.record.as_ref().map(|record| &record.value)));
     let known = model.changes(revision).iter().map(|(key, value)| (key, value.as_ref()));
     if told.eq(known) { Ok(()) } else { Err(format!("members tell different changes of revision {revision}")) }

@@ -163,7 +163,7 @@ async fn unchanged_ranges(store: &Shared) {
 async fn counters(store: &Shared) {
     const MAX: i64 = 20;
     let add = |number: usize| {
-        let room = Compare::Room { key: key("counter"), add: 1, max: MAX };
+        let room = Compare::CounterFits { key: key("counter"), add: 1, max: MAX };
         let then = vec![Op::Add { key: key("counter"), add: 1 }, write(&format!("counted/{number:02}"), "")];
         store.txn(txn(vec![room], then, vec![]))
     };

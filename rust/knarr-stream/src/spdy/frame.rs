@@ -151,7 +151,7 @@ impl Deflater {
         Self(zlib)
     }
 
-    pub(super) fn block(&mut self, headers: &Headers) -> Vec<u8> {
+    pub(super) fn compress_headers(&mut self, headers: &Headers) -> Vec<u8> {
         let mut plain = Vec::with_capacity(64);
         plain.put_u32(headers.0.len() as u32);
         for (name, value) in &headers.0 {
@@ -183,7 +183,7 @@ impl Inflater {
         Self(Decompress::new(true))
     }
 
-    pub(super) fn headers(&mut self, block: &[u8]) -> Result<Headers, Error> {
+    pub(super) fn decompress_headers(&mut self, block: &[u8]) -> Result<Headers, Error> {
         let plain = self.inflate(block)?;
         let mut rest = plain.as_slice();
         let count = rest.try_get_u32().map_err(|_| Error::HeaderBlock)?;

@@ -104,7 +104,7 @@ impl Session {
         }
         self.next_stream += 2;
         self.streams.insert(stream, StreamState::default());
-        let block = self.deflater.block(headers);
+        let block = self.deflater.compress_headers(headers);
         let mut payload = Vec::with_capacity(10 + block.len());
         payload.put_u32(stream);
         payload.put_u32(0);
@@ -116,7 +116,7 @@ impl Session {
 
     /// Accepts a stream that the peer opened.
     pub fn reply(&mut self, stream: StreamId, headers: &Headers) {
-        let block = self.deflater.block(headers);
+        let block = self.deflater.compress_headers(headers);
         let mut payload = Vec::with_capacity(4 + block.len());
         payload.put_u32(stream);
         payload.put_slice(&block);
@@ -124,7 +124,7 @@ impl Session {
     }
 
     /// Sends bytes, split into frames. False if this direction is already closed: the bytes are dropped.
-    pub fn data(&mut self, stream: StreamId, bytes: &[u8]) -> bool {
+    pub fn send_data(&mut self, stream: StreamId, bytes: &[u8]) -> bool {
         if self.streams.get(&stream).is_none_or(|halves| halves.sent_fin) {
             return false;
         }
@@ -217,7 +217,7 @@ impl Session {
                     return Err(Error::Truncated);
                 }
                 // Decompress first, because even the headers of a refused stream change the shared compression state.
-                let headers = self.inflater.headers(&payload[2..])?;
+                let headers = self.inflater.decompress_headers(&payload[2..])?;
                 let parity = if self.role == Role::Client { 0 } else { 1 };
                 if stream % 2 != parity || stream <= self.last_peer_stream {
                     return Err(Error::StreamId(stream));
@@ -236,7 +236,7 @@ impl Session {
             }
             frame::SYN_REPLY | frame::HEADERS => {
                 let stream = frame::take_u32(&mut payload)? & 0x7fff_ffff;
-                let headers = self.inflater.headers(&payload)?;
+                let headers = self.inflater.decompress_headers(&payload)?;
                 if !self.streams.contains_key(&stream) {
                     self.put_reset(stream, RESET_INVALID_STREAM);
                     return Ok(());

@@ -1,6 +1,6 @@
 //! The reader: a recursive descent parser over valid UTF-8.
 
-use super::{DEPTH_MAX, Duplicates, Parsed, STORED_DEPTH_MAX};
+use super::{DEPTH_MAX, Document, Duplicates, STORED_DEPTH_MAX};
 use crate::map::SMALL_MAX;
 use crate::{Error, Map, Str, Value};
 use std::borrow::Cow;
@@ -21,7 +21,7 @@ const STOPS: [bool; 256] = {
 /// Sets the high bit of each byte of a word that is in [`STOPS`]. Bytes above the lowest match may be marked wrongly
 /// ("Bit Twiddling Hacks", haszero and hasless: a borrow only affects higher bytes).
 #[inline]
-fn stops(word: u64) -> u64 {
+fn stop_mask(word: u64) -> u64 {
     const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = 0x8080_8080_8080_8080;
     let zero = |x: u64| x.wrapping_sub(ONES) & !x & HIGH;
@@ -54,15 +54,15 @@ fn write(empty: &mut Str, text: &str) {
 
 /// The path from the root to the current value. It is only read when a duplicate is found, so it costs nothing
 /// otherwise.
-struct Trail<'a> {
-    parent: Option<&'a Trail<'a>>,
+struct PathLink<'a> {
+    parent: Option<&'a PathLink<'a>>,
     /// The value's slot.
     at: usize,
     /// The slot of the first item, if the value is in an array.
     first: Option<usize>,
 }
 
-impl Trail<'_> {
+impl PathLink<'_> {
     fn write(&self, slots: &[Slot], out: &mut String) {
         let Some(parent) = self.parent else { return };
         parent.write(slots, out);
@@ -84,7 +84,7 @@ impl Trail<'_> {
 
 /// A one-bit fingerprint from a key's length and last byte. It avoids most comparisons when looking for duplicates.
 #[inline]
-fn mark(key: &str) -> u64 {
+fn key_fingerprint(key: &str) -> u64 {
     let last = key.as_bytes().last().copied().unwrap_or_default();
     1 << ((key.len() << 2 ^ usize::from(last)) % 64)
 }
@@ -134,23 +134,23 @@ impl<'t> Reader<'t> {
     }
 
     /// Leaves out metadata.managedFields, without checking its text.
-    pub(super) fn without_owners(self) -> Self {
+    pub(super) fn skip_managed_fields(self) -> Self {
         Reader { without_owners: true, ..self }
     }
 
-    pub(super) fn document(mut self) -> Result<Parsed> {
-        let root = self.slot();
-        self.value(&Trail { parent: None, at: root, first: None })?;
-        if self.token().is_some() {
+    pub(super) fn read_document(mut self) -> Result<Document> {
+        let root = self.allocate_slot();
+        self.read_value(&PathLink { parent: None, at: root, first: None })?;
+        if self.peek_token().is_some() {
             return Err(self.unexpected("after top-level value"));
         }
         let (_, value) = self.slots.swap_remove(root);
-        Ok(Parsed { value, duplicates: self.duplicates.paths, repeated: Vec::new() })
+        Ok(Document { value, duplicates: self.duplicates.paths, repeated: Vec::new() })
     }
 
     /// Skips blanks, and returns the byte after them.
     #[inline]
-    fn token(&mut self) -> Option<u8> {
+    fn peek_token(&mut self) -> Option<u8> {
         loop {
             match self.peek() {
                 Some(b' ' | b'\n' | b'\t' | b'\r') => self.at += 1,
@@ -169,14 +169,14 @@ impl<'t> Reader<'t> {
     fn unexpected(&self, context: &str) -> Box<Error> {
         let message = match self.peek() {
             None => "unexpected end of JSON input".to_owned(),
-            Some(b) => format!("invalid character {} {context}", quoted(b)),
+            Some(b) => format!("invalid character {} {context}", quote_char(b)),
         };
         // Go counts the bytes read, including the invalid one.
         Box::new(Error::Json { message, offset: (self.at + 1).min(self.bytes.len()) })
     }
 
     #[inline]
-    fn slot(&mut self) -> usize {
+    fn allocate_slot(&mut self) -> usize {
         let at = self.used;
         if at == self.slots.len() {
             self.slots.resize_with(at + SLOTS, || EMPTY);
@@ -186,23 +186,23 @@ impl<'t> Reader<'t> {
     }
 
     /// Parses a value into its slot.
-    fn value(&mut self, trail: &Trail<'_>) -> Result<()> {
-        let value = match self.token() {
+    fn read_value(&mut self, trail: &PathLink<'_>) -> Result<()> {
+        let value = match self.peek_token() {
             Some(b'"') => {
                 self.at += 1;
-                let text = self.string()?;
+                let text = self.read_string()?;
                 match &mut self.slots[trail.at].1 {
                     Value::Str(empty) => write(empty, &text),
                     _ => unreachable!("the slot is empty"),
                 }
                 return Ok(());
             }
-            Some(b'{') => return self.nested(|r| r.object(trail)),
-            Some(b'[') => return self.nested(|r| r.array(trail)),
-            Some(b'-' | b'0'..=b'9') => self.number()?,
-            Some(b't') => self.literal("true", Value::Bool(true))?,
-            Some(b'f') => self.literal("false", Value::Bool(false))?,
-            Some(b'n') => self.literal("null", Value::Null)?,
+            Some(b'{') => return self.read_nested(|r| r.read_object(trail)),
+            Some(b'[') => return self.read_nested(|r| r.read_array(trail)),
+            Some(b'-' | b'0'..=b'9') => self.read_number()?,
+            Some(b't') => self.read_literal("true", Value::Bool(true))?,
+            Some(b'f') => self.read_literal("false", Value::Bool(false))?,
+            Some(b'n') => self.read_literal("null", Value::Null)?,
             _ => return Err(self.unexpected("looking for beginning of value")),
         };
         self.slots[trail.at].1 = value;
@@ -213,11 +213,11 @@ impl<'t> Reader<'t> {
     fn skip(&mut self) -> Result<()> {
         let mut open = 0;
         loop {
-            match self.token() {
+            match self.peek_token() {
                 None => return Err(self.unexpected("")),
                 Some(b'"') => {
                     self.at += 1;
-                    self.string()?;
+                    self.read_string()?;
                     continue;
                 }
                 Some(b'{' | b'[') => open += 1,
@@ -232,7 +232,7 @@ impl<'t> Reader<'t> {
     }
 
     #[inline]
-    fn nested(&mut self, read: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+    fn read_nested(&mut self, read: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
         if self.depth == self.depth_max {
             return Err(Error::TooDeep.into());
         }
@@ -243,13 +243,13 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    fn array(&mut self, trail: &Trail<'_>) -> Result<()> {
+    fn read_array(&mut self, trail: &PathLink<'_>) -> Result<()> {
         let first = self.used;
-        if self.token() != Some(b']') {
+        if self.peek_token() != Some(b']') {
             loop {
-                let at = self.slot();
-                self.value(&Trail { parent: Some(trail), at, first: Some(first) })?;
-                match self.token() {
+                let at = self.allocate_slot();
+                self.read_value(&PathLink { parent: Some(trail), at, first: Some(first) })?;
+                match self.peek_token() {
                     Some(b',') => self.at += 1,
                     Some(b']') => break,
                     _ => return Err(self.unexpected("after array element")),
@@ -263,24 +263,24 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    fn object(&mut self, trail: &Trail<'_>) -> Result<()> {
+    fn read_object(&mut self, trail: &PathLink<'_>) -> Result<()> {
         let first = self.used;
         let (mut marks, mut map) = (0, Map::new());
-        if self.token() != Some(b'}') {
+        if self.peek_token() != Some(b'}') {
             loop {
-                if self.token() != Some(b'"') {
+                if self.peek_token() != Some(b'"') {
                     return Err(self.unexpected("looking for beginning of object key string"));
                 }
                 self.at += 1;
-                let at = self.slot();
-                let key = self.string()?;
-                let mark = mark(&key);
+                let at = self.allocate_slot();
+                let key = self.read_string()?;
+                let mark = key_fingerprint(&key);
                 write(&mut self.slots[at].0, &key);
-                if self.token() != Some(b':') {
+                if self.peek_token() != Some(b':') {
                     return Err(self.unexpected("after object key"));
                 }
                 self.at += 1;
-                let here = Trail { parent: Some(trail), at, first: None };
+                let here = PathLink { parent: Some(trail), at, first: None };
                 if self.without_owners
                     && self.depth == 2
                     && key == "managedFields"
@@ -290,15 +290,15 @@ impl<'t> Reader<'t> {
                     self.slots[at] = EMPTY;
                     self.used = at;
                 } else {
-                    self.value(&here)?;
+                    self.read_value(&here)?;
                     if at - first >= SMALL_MAX || !map.is_empty() {
                         self.move_into(&mut map, first, &here);
                     } else if marks & mark != 0 {
-                        self.merge(first, &here);
+                        self.merge_duplicate(first, &here);
                     }
                 }
                 marks |= mark;
-                match self.token() {
+                match self.peek_token() {
                     Some(b',') => self.at += 1,
                     Some(b'}') => break,
                     _ => return Err(self.unexpected("after object key:value pair")),
@@ -309,7 +309,7 @@ impl<'t> Reader<'t> {
         self.slots[trail.at].1 = if map.is_empty() {
             let fields = self.slots[first..self.used].iter_mut().map(take).collect();
             self.used = first;
-            Value::Map(Map::of_distinct(fields))
+            Value::Map(Map::from_distinct(fields))
         } else {
             Value::Map(map)
         };
@@ -318,11 +318,11 @@ impl<'t> Reader<'t> {
 
     /// If the newest field of the object whose fields begin at `first` is a duplicate, its value replaces the earlier
     /// one.
-    fn merge(&mut self, first: usize, newest: &Trail<'_>) {
+    fn merge_duplicate(&mut self, first: usize, newest: &PathLink<'_>) {
         let (others, rest) = self.slots.split_at_mut(newest.at);
         if let Some((_, known)) = others[first..].iter_mut().find(|(key, _)| *key == rest[0].0) {
             std::mem::swap(known, &mut rest[0].1);
-            self.duplicate(newest);
+            self.report_duplicate(newest);
             self.slots[newest.at] = EMPTY;
             self.used = newest.at;
         }
@@ -330,17 +330,17 @@ impl<'t> Reader<'t> {
 
     /// Moves the fields of a large object into its map, whose index finds duplicates faster.
     #[cold]
-    fn move_into(&mut self, map: &mut Map, first: usize, newest: &Trail<'_>) {
-        self.merge(first, newest);
+    fn move_into(&mut self, map: &mut Map, first: usize, newest: &PathLink<'_>) {
+        self.merge_duplicate(first, newest);
         if map.contains_key(&self.slots[newest.at].0) {
-            self.duplicate(newest);
+            self.report_duplicate(newest);
         }
         map.extend(self.slots[first..self.used].iter_mut().map(take));
         self.used = first;
     }
 
     #[cold]
-    fn duplicate(&mut self, trail: &Trail<'_>) {
+    fn report_duplicate(&mut self, trail: &PathLink<'_>) {
         self.duplicates.add(|| {
             let mut path = String::new();
             trail.write(&self.slots, &mut path);
@@ -350,18 +350,18 @@ impl<'t> Reader<'t> {
 
     /// Parses the rest of a string after its opening quote.
     #[inline]
-    fn string(&mut self) -> Result<Cow<'t, str>> {
+    fn read_string(&mut self) -> Result<Cow<'t, str>> {
         let start = self.at;
-        self.plain();
+        self.skip_plain();
         if self.peek() != Some(b'"') {
-            return self.escaped(start);
+            return self.read_escaped_string(start);
         }
         self.at += 1;
         Ok(Cow::Borrowed(&self.text[start..self.at - 1]))
     }
 
     /// Parses the rest of a string that began at `start` and is plain up to here.
-    fn escaped(&mut self, start: usize) -> Result<Cow<'t, str>> {
+    fn read_escaped_string(&mut self, start: usize) -> Result<Cow<'t, str>> {
         let mut out = String::from(&self.text[start..self.at]);
         loop {
             match self.peek() {
@@ -371,23 +371,23 @@ impl<'t> Reader<'t> {
                 }
                 Some(b'\\') => {
                     self.at += 1;
-                    out.push(self.escape()?);
+                    out.push(self.read_escape()?);
                 }
                 _ => return Err(self.unexpected("in string literal")),
             }
             let from = self.at;
-            self.plain();
+            self.skip_plain();
             out.push_str(&self.text[from..self.at]);
         }
     }
 
     /// Skips the plain part of a string, eight bytes at a time if possible.
     #[inline]
-    fn plain(&mut self) {
+    fn skip_plain(&mut self) {
         let rest = &self.bytes[self.at..];
         let (words, tail) = rest.as_chunks::<8>();
         for (i, word) in words.iter().enumerate() {
-            let stops = stops(u64::from_le_bytes(*word));
+            let stops = stop_mask(u64::from_le_bytes(*word));
             if stops != 0 {
                 self.at += i * 8 + (stops.trailing_zeros() / 8) as usize;
                 return;
@@ -398,7 +398,7 @@ impl<'t> Reader<'t> {
     }
 
     /// Parses the character after a backslash.
-    fn escape(&mut self) -> Result<char> {
+    fn read_escape(&mut self) -> Result<char> {
         let c = match self.peek() {
             Some(b'"') => '"',
             Some(b'\\') => '\\',
@@ -410,7 +410,7 @@ impl<'t> Reader<'t> {
             Some(b't') => '\t',
             Some(b'u') => {
                 self.at += 1;
-                return self.unicode();
+                return self.read_unicode();
             }
             _ => return Err(self.unexpected("in string escape code")),
         };
@@ -419,15 +419,15 @@ impl<'t> Reader<'t> {
     }
 
     /// The four digits after `\u`, and the escape of a low surrogate if the first one is a high one.
-    fn unicode(&mut self) -> Result<char> {
-        let first = self.hex4()?;
+    fn read_unicode(&mut self) -> Result<char> {
+        let first = self.read_hex4()?;
         if !(0xd800..0xdc00).contains(&first) {
             return Ok(char::from_u32(first).unwrap_or('\u{fffd}'));
         }
         if self.bytes[self.at..].starts_with(b"\\u") {
             let back = self.at;
             self.at += 2;
-            let second = self.hex4()?;
+            let second = self.read_hex4()?;
             if (0xdc00..0xe000).contains(&second) {
                 let code = 0x10000 + ((first - 0xd800) << 10) + (second - 0xdc00);
                 return Ok(char::from_u32(code).unwrap_or('\u{fffd}'));
@@ -437,7 +437,7 @@ impl<'t> Reader<'t> {
         Ok('\u{fffd}')
     }
 
-    fn hex4(&mut self) -> Result<u32> {
+    fn read_hex4(&mut self) -> Result<u32> {
         let mut code = 0;
         for _ in 0..4 {
             let Some(digit) = self.peek().and_then(|b| (b as char).to_digit(16)) else {
@@ -449,18 +449,18 @@ impl<'t> Reader<'t> {
         Ok(code)
     }
 
-    fn literal(&mut self, word: &'static str, value: Value) -> Result<Value> {
+    fn read_literal(&mut self, word: &'static str, value: Value) -> Result<Value> {
         for (i, &expected) in word.as_bytes().iter().enumerate() {
             if self.peek() != Some(expected) {
                 debug_assert!(i > 0, "the first letter was looked at");
-                return Err(self.unexpected(&format!("in literal {word} (expecting {})", quoted(expected))));
+                return Err(self.unexpected(&format!("in literal {word} (expecting {})", quote_char(expected))));
             }
             self.at += 1;
         }
         Ok(value)
     }
 
-    fn digits(&mut self, context: &str) -> Result<()> {
+    fn skip_digits(&mut self, context: &str) -> Result<()> {
         if !matches!(self.peek(), Some(b'0'..=b'9')) {
             return Err(self.unexpected(context));
         }
@@ -470,7 +470,7 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    fn number(&mut self) -> Result<Value> {
+    fn read_number(&mut self) -> Result<Value> {
         let start = self.at;
         let mut integer = true;
         if self.peek() == Some(b'-') {
@@ -479,12 +479,12 @@ impl<'t> Reader<'t> {
         if self.peek() == Some(b'0') {
             self.at += 1;
         } else {
-            self.digits("in numeric literal")?;
+            self.skip_digits("in numeric literal")?;
         }
         if self.peek() == Some(b'.') {
             integer = false;
             self.at += 1;
-            self.digits("after decimal point in numeric literal")?;
+            self.skip_digits("after decimal point in numeric literal")?;
         }
         if let Some(b'e' | b'E') = self.peek() {
             integer = false;
@@ -492,7 +492,7 @@ impl<'t> Reader<'t> {
             if let Some(b'+' | b'-') = self.peek() {
                 self.at += 1;
             }
-            self.digits("in exponent of numeric literal")?;
+            self.skip_digits("in exponent of numeric literal")?;
         }
         let text = &self.text[start..self.at];
         if integer && let Ok(i) = text.parse::<i64>() {
@@ -509,7 +509,7 @@ impl<'t> Reader<'t> {
 }
 
 /// Go's quoteChar.
-fn quoted(b: u8) -> String {
+fn quote_char(b: u8) -> String {
     match b {
         b'\'' => r"'\''".to_owned(),
         b'"' => "'\"'".to_owned(),

@@ -93,9 +93,9 @@ fn duplicates_below_a_long_key_are_reported_up_to_a_limit() {
 #[test]
 fn a_stored_object_may_nest_deeper_than_a_request() {
     let object = crate::value!({"data": (0..DEPTH_MAX + 5).fold(Value::Null, |inner, _| Value::List(vec![inner]))});
-    let record = crate::stored::of_value("v1", &object, &[]);
+    let record = crate::stored::from_value("v1", &object, &[]);
     assert!(crate::stored::to_value(&record, 1).unwrap().get("data") == object.get("data"));
-    assert!(crate::stored::to_value_without_owners(&record, 1).is_ok());
+    assert!(crate::stored::to_value_without_managed_fields(&record, 1).is_ok());
 }
 
 #[test]

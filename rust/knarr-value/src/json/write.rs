@@ -25,21 +25,21 @@ const ESCAPE: [u8; 256] = {
 };
 const HEX: &[u8; 16] = b"0123456789abcdef";
 
-pub(super) fn value(v: &Value, out: &mut Vec<u8>) {
+pub(super) fn write_value(v: &Value, out: &mut Vec<u8>) {
     match v {
         Value::Null => out.extend_from_slice(b"null"),
         Value::Bool(true) => out.extend_from_slice(b"true"),
         Value::Bool(false) => out.extend_from_slice(b"false"),
-        Value::Int(i) => integer(*i, out),
-        Value::Float(f) => float(*f, out),
-        Value::Str(s) => string(s, out),
+        Value::Int(i) => write_integer(*i, out),
+        Value::Float(f) => write_float(*f, out),
+        Value::Str(s) => write_string(s, out),
         Value::List(items) => {
             out.push(b'[');
             for (i, item) in items.iter().enumerate() {
                 if i > 0 {
                     out.push(b',');
                 }
-                value(item, out);
+                write_value(item, out);
             }
             out.push(b']');
         }
@@ -49,17 +49,17 @@ pub(super) fn value(v: &Value, out: &mut Vec<u8>) {
                 if i > 0 {
                     out.push(b',');
                 }
-                string(key, out);
+                write_string(key, out);
                 out.push(b':');
-                value(item, out);
+                write_value(item, out);
             }
             out.push(b'}');
         }
     }
 }
 
-pub(super) fn pretty(v: &Value, indent: usize, level: usize, out: &mut Vec<u8>) {
-    fn line(out: &mut Vec<u8>, spaces: usize) {
+pub(super) fn write_pretty(v: &Value, indent: usize, level: usize, out: &mut Vec<u8>) {
+    fn write_newline(out: &mut Vec<u8>, spaces: usize) {
         out.push(b'\n');
         out.resize(out.len() + spaces, b' ');
     }
@@ -70,10 +70,10 @@ pub(super) fn pretty(v: &Value, indent: usize, level: usize, out: &mut Vec<u8>) 
                 if i > 0 {
                     out.push(b',');
                 }
-                line(out, indent * (level + 1));
-                pretty(item, indent, level + 1, out);
+                write_newline(out, indent * (level + 1));
+                write_pretty(item, indent, level + 1, out);
             }
-            line(out, indent * level);
+            write_newline(out, indent * level);
             out.push(b']');
         }
         Value::Map(map) if !map.is_empty() => {
@@ -82,19 +82,19 @@ pub(super) fn pretty(v: &Value, indent: usize, level: usize, out: &mut Vec<u8>) 
                 if i > 0 {
                     out.push(b',');
                 }
-                line(out, indent * (level + 1));
-                string(key, out);
+                write_newline(out, indent * (level + 1));
+                write_string(key, out);
                 out.extend_from_slice(b": ");
-                pretty(item, indent, level + 1, out);
+                write_pretty(item, indent, level + 1, out);
             }
-            line(out, indent * level);
+            write_newline(out, indent * level);
             out.push(b'}');
         }
-        other => value(other, out),
+        other => write_value(other, out),
     }
 }
 
-pub(super) fn string(text: &str, out: &mut Vec<u8>) {
+pub(super) fn write_string(text: &str, out: &mut Vec<u8>) {
     let bytes = text.as_bytes();
     out.reserve(bytes.len() + 2);
     out.push(b'"');
@@ -125,7 +125,7 @@ pub(super) fn string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
-fn integer(i: i64, out: &mut Vec<u8>) {
+fn write_integer(i: i64, out: &mut Vec<u8>) {
     let mut digits = [0u8; 20];
     let mut at = digits.len();
     let mut rest = i.unsigned_abs();
@@ -145,7 +145,7 @@ fn integer(i: i64, out: &mut Vec<u8>) {
 
 /// Like encoding/json's floatEncoder: the shortest digits; exponent form below 1e-6 and from 1e21 on, without the
 /// exponent's leading 0.
-pub(super) fn float(f: f64, out: &mut Vec<u8>) {
+pub(super) fn write_float(f: f64, out: &mut Vec<u8>) {
     use std::io::Write;
     if !f.is_finite() {
         out.extend_from_slice(b"null");

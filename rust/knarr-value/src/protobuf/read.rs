@@ -15,11 +15,11 @@ struct Decoder<'t> {
     depth: usize,
 }
 
-pub(super) fn message(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: UnknownFields) -> Result<Value> {
-    Decoder { types, unknown, depth: 0 }.object(id, bytes)
+pub(super) fn decode_message(types: &TypeTable, id: TypeId, bytes: &[u8], unknown: UnknownFields) -> Result<Value> {
+    Decoder { types, unknown, depth: 0 }.decode_object(id, bytes)
 }
 
-fn within(error: Error, step: &str) -> Error {
+fn prefix_path(error: Error, step: &str) -> Error {
     match error {
         Error::Protobuf { path, message } => {
             let dot = if path.is_empty() { "" } else { "." };
@@ -30,7 +30,7 @@ fn within(error: Error, step: &str) -> Error {
 }
 
 impl Decoder<'_> {
-    fn object(&mut self, id: TypeId, bytes: &[u8]) -> Result<Value> {
+    fn decode_object(&mut self, id: TypeId, bytes: &[u8]) -> Result<Value> {
         if self.depth == json::DEPTH_MAX / 2 {
             return Err(Error::TooDeep);
         }
@@ -39,12 +39,12 @@ impl Decoder<'_> {
         let t = types.get(id);
         let mut slots = vec![Value::Null; t.fields.len()];
         let mut set = vec![false; t.fields.len()];
-        self.fields(t, &t.wire, bytes, &mut slots, &mut set)?;
+        self.decode_fields(t, &t.wire, bytes, &mut slots, &mut set)?;
         let mut map = Map::with_capacity(set.iter().filter(|s| **s).count());
         for ((f, v), set) in t.fields.iter().zip(slots).zip(set) {
             // A zero value that omitempty drops; `items: []` of a pointer or a required list is kept.
             if set && !(f.elide_zero && !f.pointer && v.is_zero()) {
-                map.insert(f.name.clone(), sorted(f, v));
+                map.insert(f.name.clone(), sort_map_keys(f, v));
             } else if f.always {
                 map.insert(f.name.clone(), types.zero(f));
             }
@@ -53,7 +53,7 @@ impl Decoder<'_> {
         Ok(Value::Map(map))
     }
 
-    fn fields(
+    fn decode_fields(
         &mut self,
         t: &Type,
         items: &[WireItem],
@@ -62,30 +62,30 @@ impl Decoder<'_> {
         set: &mut [bool],
     ) -> Result<()> {
         let mut r = Reader::new(bytes);
-        while let Some((number, kind)) = r.tag()? {
+        while let Some((number, kind)) = r.read_tag()? {
             let found = items.iter().find(|item| match item {
                 WireItem::Nested(n, _) => *n == number,
                 WireItem::Field(i) => t.fields[*i as usize].number == number,
             });
             match found {
                 Some(WireItem::Nested(_, inner)) => {
-                    let bytes = r.bytes(kind)?;
-                    self.fields(t, inner, bytes, slots, set)?;
+                    let bytes = r.read_bytes(kind)?;
+                    self.decode_fields(t, inner, bytes, slots, set)?;
                 }
                 Some(WireItem::Field(i)) => {
                     let i = *i as usize;
                     let f = &t.fields[i];
-                    self.field(f, kind, &mut r, &mut slots[i]).map_err(|e| within(e, &f.name))?;
+                    self.decode_field(f, kind, &mut r, &mut slots[i]).map_err(|e| prefix_path(e, &f.name))?;
                     set[i] = true;
                 }
                 None if self.unknown == UnknownFields::Skip => r.skip(kind)?,
-                None => return Err(wire::bad(format!("unknown field {number} of {}", t.name))),
+                None => return Err(wire::wire_error(format!("unknown field {number} of {}", t.name))),
             }
         }
         Ok(())
     }
 
-    fn field(&mut self, f: &Field, kind: u8, r: &mut Reader<'_>, slot: &mut Value) -> Result<()> {
+    fn decode_field(&mut self, f: &Field, kind: u8, r: &mut Reader<'_>, slot: &mut Value) -> Result<()> {
         match &f.shape {
             Shape::List(inner) if !f.wrapped => {
                 if slot.is_null() {
@@ -96,21 +96,21 @@ impl Decoder<'_> {
                 if number && kind == wire::LENGTH {
                     // Kubernetes never writes packed lists, but accepts them.
                     let each = if **inner == Shape::Double { wire::FIXED64 } else { wire::VARINT };
-                    let mut packed = Reader::new(r.bytes(kind)?);
+                    let mut packed = Reader::new(r.read_bytes(kind)?);
                     while !packed.is_empty() {
-                        items.push(self.one(inner, each, &mut packed)?);
+                        items.push(self.decode_value(inner, each, &mut packed)?);
                     }
                 } else {
-                    items.push(self.one(inner, kind, r)?);
+                    items.push(self.decode_value(inner, kind, r)?);
                 }
             }
             Shape::Map(inner) => {
-                let mut entry = Reader::new(r.bytes(kind)?);
+                let mut entry = Reader::new(r.read_bytes(kind)?);
                 let (mut key, mut value) = (Str::default(), None);
-                while let Some((number, kind)) = entry.tag()? {
+                while let Some((number, kind)) = entry.read_tag()? {
                     match number {
-                        1 => key = entry.text(kind)?.into(),
-                        2 => value = Some(self.one(inner, kind, &mut entry)?),
+                        1 => key = entry.read_text(kind)?.into(),
+                        2 => value = Some(self.decode_value(inner, kind, &mut entry)?),
                         _ => entry.skip(kind)?,
                     }
                 }
@@ -120,82 +120,87 @@ impl Decoder<'_> {
                 };
                 slot.make_map().insert(key, value);
             }
-            shape => *slot = self.one(shape, kind, r)?,
+            shape => *slot = self.decode_value(shape, kind, r)?,
         }
         Ok(())
     }
 
-    fn one(&mut self, shape: &Shape, kind: u8, r: &mut Reader<'_>) -> Result<Value> {
+    fn decode_value(&mut self, shape: &Shape, kind: u8, r: &mut Reader<'_>) -> Result<Value> {
         Ok(match shape {
-            Shape::Str => Value::Str(r.text(kind)?.into()),
-            Shape::Int64 => Value::Int(r.integer(kind)?),
+            Shape::Str => Value::Str(r.read_text(kind)?.into()),
+            Shape::Int64 => Value::Int(r.read_integer(kind)?),
             // Truncate to 32 bits, as Go does.
-            Shape::Int32 => Value::Int(i64::from(r.integer(kind)? as i32)),
-            Shape::Bool => Value::Bool(r.integer(kind)? != 0),
+            Shape::Int32 => Value::Int(i64::from(r.read_integer(kind)? as i32)),
+            Shape::Bool => Value::Bool(r.read_integer(kind)? != 0),
             Shape::Double => {
-                let f = r.double(kind)?;
+                let f = r.read_double(kind)?;
                 if !f.is_finite() {
-                    return Err(wire::bad("a number that JSON cannot say"));
+                    return Err(wire::wire_error("a number that JSON cannot say"));
                 }
                 // 2.0 is written as 2 in JSON, and parsed again as an integer.
                 if f.fract() == 0.0 && f.abs() < 9e15 { Value::Int(f as i64) } else { Value::Float(f) }
             }
-            Shape::Bytes => Value::from(STANDARD.encode(r.bytes(kind)?)),
-            Shape::Time | Shape::MicroTime => time(r.bytes(kind)?, *shape == Shape::MicroTime)?,
+            Shape::Bytes => Value::from(STANDARD.encode(r.read_bytes(kind)?)),
+            Shape::Time | Shape::MicroTime => decode_time(r.read_bytes(kind)?, *shape == Shape::MicroTime)?,
             Shape::Quantity => {
                 let mut text = "0".into();
-                let mut inner = Reader::new(r.bytes(kind)?);
-                while let Some((number, kind)) = inner.tag()? {
+                let mut inner = Reader::new(r.read_bytes(kind)?);
+                while let Some((number, kind)) = inner.read_tag()? {
                     match number {
-                        1 => text = quantity::canonicalize(inner.text(kind)?).map_err(|e| wire::bad(e.to_string()))?,
+                        1 => {
+                            text = quantity::canonicalize(inner.read_text(kind)?)
+                                .map_err(|e| wire::wire_error(e.to_string()))?
+                        }
                         _ => inner.skip(kind)?,
                     }
                 }
                 Value::Str(text)
             }
-            Shape::IntOrString => int_or_string(r.bytes(kind)?)?,
+            Shape::IntOrString => decode_int_or_string(r.read_bytes(kind)?)?,
             Shape::Fields | Shape::Raw | Shape::Any => {
                 let mut raw: &[u8] = &[];
-                let mut inner = Reader::new(r.bytes(kind)?);
-                while let Some((number, kind)) = inner.tag()? {
+                let mut inner = Reader::new(r.read_bytes(kind)?);
+                while let Some((number, kind)) = inner.read_tag()? {
                     match number {
-                        1 => raw = inner.bytes(kind)?,
+                        1 => raw = inner.read_bytes(kind)?,
                         _ => inner.skip(kind)?,
                     }
                 }
-                self.raw(raw)?
+                self.decode_raw(raw)?
             }
-            Shape::Struct(id) => self.object(*id, r.bytes(kind)?)?,
-            Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id) => self.union(shape, *id, r.bytes(kind)?)?,
+            Shape::Struct(id) => self.decode_object(*id, r.read_bytes(kind)?)?,
+            Shape::OrBool(id) | Shape::OrList(id) | Shape::OrStrings(id) => {
+                self.decode_union(shape, *id, r.read_bytes(kind)?)?
+            }
             Shape::List(inner) => {
                 let mut items = Vec::new();
-                let mut message = Reader::new(r.bytes(kind)?);
-                while let Some((number, kind)) = message.tag()? {
+                let mut message = Reader::new(r.read_bytes(kind)?);
+                while let Some((number, kind)) = message.read_tag()? {
                     match number {
-                        1 => items.push(self.one(inner, kind, &mut message)?),
+                        1 => items.push(self.decode_value(inner, kind, &mut message)?),
                         _ => message.skip(kind)?,
                     }
                 }
                 Value::List(items)
             }
-            Shape::Map(_) => return Err(wire::bad("a map inside a map or list has no protobuf form")),
+            Shape::Map(_) => return Err(wire::wire_error("a map inside a map or list has no protobuf form")),
         })
     }
 
     /// The contents of a RawExtension: JSON, or an object in its envelope.
-    fn raw(&mut self, raw: &[u8]) -> Result<Value> {
+    fn decode_raw(&mut self, raw: &[u8]) -> Result<Value> {
         if raw.is_empty() {
             return Ok(Value::Null);
         }
         if !raw.starts_with(super::MAGIC) {
-            return json::from_slice(raw).map_err(|e| wire::bad(e.to_string()));
+            return json::from_slice(raw).map_err(|e| wire::wire_error(e.to_string()));
         }
         let unknown = super::unwrap(raw)?;
         let (group, version) = unknown.api_version.split_once('/').unwrap_or(("", unknown.api_version));
         let Some(id) = self.types.kind(group, version, unknown.kind) else {
-            return Err(wire::bad(format!("no kind {} of {} is known", unknown.kind, unknown.api_version)));
+            return Err(wire::wire_error(format!("no kind {} of {} is known", unknown.kind, unknown.api_version)));
         };
-        let mut value = self.object(id, unknown.raw)?;
+        let mut value = self.decode_object(id, unknown.raw)?;
         let rest = std::mem::take(value.make_map());
         let head = [("kind", unknown.kind), ("apiVersion", unknown.api_version)];
         let mut map: Map = head.into_iter().collect();
@@ -204,7 +209,7 @@ impl Decoder<'_> {
     }
 
     /// JSONSchemaPropsOrBool, OrArray, OrStringArray: whether field 1 or 2 is set determines the type.
-    fn union(&mut self, shape: &Shape, id: TypeId, bytes: &[u8]) -> Result<Value> {
+    fn decode_union(&mut self, shape: &Shape, id: TypeId, bytes: &[u8]) -> Result<Value> {
         let (mut schema, mut other) = (
             None,
             match shape {
@@ -213,14 +218,14 @@ impl Decoder<'_> {
             },
         );
         let mut r = Reader::new(bytes);
-        while let Some((number, kind)) = r.tag()? {
+        while let Some((number, kind)) = r.read_tag()? {
             match (shape, number) {
-                (Shape::OrBool(_), 1) => other = Value::Bool(r.integer(kind)? != 0),
-                (Shape::OrBool(_), 2) | (_, 1) => schema = Some(self.object(id, r.bytes(kind)?)?),
+                (Shape::OrBool(_), 1) => other = Value::Bool(r.read_integer(kind)? != 0),
+                (Shape::OrBool(_), 2) | (_, 1) => schema = Some(self.decode_object(id, r.read_bytes(kind)?)?),
                 (_, 2) => {
                     let item = match shape {
-                        Shape::OrStrings(_) => Value::from(r.text(kind)?),
-                        _ => self.object(id, r.bytes(kind)?)?,
+                        Shape::OrStrings(_) => Value::from(r.read_text(kind)?),
+                        _ => self.decode_object(id, r.read_bytes(kind)?)?,
                     };
                     match &mut other {
                         Value::List(items) => items.push(item),
@@ -235,7 +240,7 @@ impl Decoder<'_> {
 }
 
 /// Go's JSON has sorted map keys; struct fields are always in order.
-fn sorted(f: &Field, mut v: Value) -> Value {
+fn sort_map_keys(f: &Field, mut v: Value) -> Value {
     if let (Shape::Map(_), Value::Map(map)) = (&f.shape, &mut v)
         && !map.keys().is_sorted()
     {
@@ -244,38 +249,38 @@ fn sorted(f: &Field, mut v: Value) -> Value {
     v
 }
 
-fn time(bytes: &[u8], micro: bool) -> Result<Value> {
+fn decode_time(bytes: &[u8], micro: bool) -> Result<Value> {
     let mut t = Timestamp { seconds: 0, nanos: 0 };
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
     let mut r = Reader::new(bytes);
-    while let Some((number, kind)) = r.tag()? {
+    while let Some((number, kind)) = r.read_tag()? {
         match number {
-            1 => t.seconds = r.integer(kind)?,
+            1 => t.seconds = r.read_integer(kind)?,
             2 => {
-                t.nanos = u32::try_from(r.integer(kind)?)
+                t.nanos = u32::try_from(r.read_integer(kind)?)
                     .ok()
                     .filter(|n| *n < 1_000_000_000)
-                    .ok_or_else(|| wire::bad("nanos"))?
+                    .ok_or_else(|| wire::wire_error("nanos"))?
             }
             _ => r.skip(kind)?,
         }
     }
     if !t.is_rfc3339() {
-        return Err(wire::bad("year outside of range [0,9999]"));
+        return Err(wire::wire_error("year outside of range [0,9999]"));
     }
     Ok(Value::Str(if micro { t.rfc3339_micros() } else { t.rfc3339() }))
 }
 
-fn int_or_string(bytes: &[u8]) -> Result<Value> {
+fn decode_int_or_string(bytes: &[u8]) -> Result<Value> {
     let (mut is_text, mut n, mut s) = (false, 0, "");
     let mut r = Reader::new(bytes);
-    while let Some((number, kind)) = r.tag()? {
+    while let Some((number, kind)) = r.read_tag()? {
         match number {
-            1 => is_text = r.integer(kind)? == 1,
-            2 => n = r.integer(kind)? as i32,
-            3 => s = r.text(kind)?,
+            1 => is_text = r.read_integer(kind)? == 1,
+            2 => n = r.read_integer(kind)? as i32,
+            3 => s = r.read_text(kind)?,
             _ => r.skip(kind)?,
         }
     }

@@ -7,7 +7,7 @@ pub(super) const FIXED64: u8 = 1;
 pub(super) const LENGTH: u8 = 2;
 const FIXED32: u8 = 5;
 
-pub(super) fn bad(message: impl Into<String>) -> Error {
+pub(super) fn wire_error(message: impl Into<String>) -> Error {
     Error::Protobuf { path: String::new(), message: message.into() }
 }
 
@@ -64,47 +64,47 @@ impl<'a> Reader<'a> {
         self.rest.is_empty()
     }
 
-    pub(super) fn varint(&mut self) -> Result<u64> {
+    pub(super) fn read_varint(&mut self) -> Result<u64> {
         let mut n = 0u64;
         for shift in (0..64).step_by(7) {
-            let (&b, rest) = self.rest.split_first().ok_or_else(|| bad("unexpected EOF"))?;
+            let (&b, rest) = self.rest.split_first().ok_or_else(|| wire_error("unexpected EOF"))?;
             self.rest = rest;
             n |= u64::from(b & 0x7f) << shift;
             if b < 0x80 {
                 return Ok(n);
             }
         }
-        Err(bad("integer overflow"))
+        Err(wire_error("integer overflow"))
     }
 
     /// Field number and wire type; None at the end.
-    pub(super) fn tag(&mut self) -> Result<Option<(u32, u8)>> {
+    pub(super) fn read_tag(&mut self) -> Result<Option<(u32, u8)>> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let tag = self.varint()?;
+        let tag = self.read_varint()?;
         match u32::try_from(tag >> 3) {
             Ok(number) if number > 0 => Ok(Some((number, (tag & 7) as u8))),
-            _ => Err(bad(format!("illegal tag {}", tag >> 3))),
+            _ => Err(wire_error(format!("illegal tag {}", tag >> 3))),
         }
     }
 
     fn take(&mut self, n: usize) -> Result<&'a [u8]> {
-        let (taken, rest) = self.rest.split_at_checked(n).ok_or_else(|| bad("unexpected EOF"))?;
+        let (taken, rest) = self.rest.split_at_checked(n).ok_or_else(|| wire_error("unexpected EOF"))?;
         self.rest = rest;
         Ok(taken)
     }
 
     fn expect(kind: u8, expected: u8) -> Result<()> {
-        if kind == expected { Ok(()) } else { Err(bad(format!("wrong wire type {kind}, expected {expected}"))) }
+        if kind == expected { Ok(()) } else { Err(wire_error(format!("wrong wire type {kind}, expected {expected}"))) }
     }
 
-    pub(super) fn integer(&mut self, kind: u8) -> Result<i64> {
+    pub(super) fn read_integer(&mut self, kind: u8) -> Result<i64> {
         Self::expect(kind, VARINT)?;
-        Ok(self.varint()? as i64)
+        Ok(self.read_varint()? as i64)
     }
 
-    pub(super) fn double(&mut self, kind: u8) -> Result<f64> {
+    pub(super) fn read_double(&mut self, kind: u8) -> Result<f64> {
         Self::expect(kind, FIXED64)?;
         let raw = self.take(8)?;
         let mut eight = [0; 8];
@@ -112,23 +112,23 @@ impl<'a> Reader<'a> {
         Ok(f64::from_le_bytes(eight))
     }
 
-    pub(super) fn bytes(&mut self, kind: u8) -> Result<&'a [u8]> {
+    pub(super) fn read_bytes(&mut self, kind: u8) -> Result<&'a [u8]> {
         Self::expect(kind, LENGTH)?;
-        let n = self.varint()?;
-        self.take(usize::try_from(n).map_err(|_| bad("unexpected EOF"))?)
+        let n = self.read_varint()?;
+        self.take(usize::try_from(n).map_err(|_| wire_error("unexpected EOF"))?)
     }
 
-    pub(super) fn text(&mut self, kind: u8) -> Result<&'a str> {
-        std::str::from_utf8(self.bytes(kind)?).map_err(|_| bad("a string that is not UTF-8"))
+    pub(super) fn read_text(&mut self, kind: u8) -> Result<&'a str> {
+        std::str::from_utf8(self.read_bytes(kind)?).map_err(|_| wire_error("a string that is not UTF-8"))
     }
 
     pub(super) fn skip(&mut self, kind: u8) -> Result<()> {
         match kind {
-            VARINT => self.varint().map(|_| ()),
+            VARINT => self.read_varint().map(|_| ()),
             FIXED64 => self.take(8).map(|_| ()),
-            LENGTH => self.bytes(kind).map(|_| ()),
+            LENGTH => self.read_bytes(kind).map(|_| ()),
             FIXED32 => self.take(4).map(|_| ()),
-            _ => Err(bad(format!("wire type {kind} is not known"))),
+            _ => Err(wire_error(format!("wire type {kind} is not known"))),
         }
     }
 }

@@ -24,7 +24,7 @@ pub struct FieldSelector {
     terms: Vec<FieldTerm>,
 }
 
-fn wrong(message: String) -> Error {
+fn selector_error(message: String) -> Error {
     Error::FieldSelector(message)
 }
 
@@ -46,7 +46,7 @@ impl FieldSelector {
         let mut terms = Vec::new();
         for part in parts.into_iter().filter(|p| !p.is_empty()) {
             let Some(at) = part.find(['!', '=']).and_then(|from| operator_at(part, from)) else {
-                return Err(wrong(format!("invalid selector: '{text}'; can't understand '{part}'")));
+                return Err(selector_error(format!("invalid selector: '{text}'; can't understand '{part}'")));
             };
             let (from, length, op) = at;
             terms.push(FieldTerm { field: part[..from].into(), op, value: unescape(&part[from + length..])?.into() });
@@ -60,7 +60,7 @@ impl FieldSelector {
 
     /// The same terms with other field names.
     #[must_use]
-    pub fn renamed(&self, name: impl Fn(&str) -> Str) -> Self {
+    pub fn rename_fields(&self, name: impl Fn(&str) -> Str) -> Self {
         let terms = self.terms.iter().map(|term| FieldTerm { field: name(&term.field), ..term.clone() });
         FieldSelector { terms: terms.collect() }
     }
@@ -121,12 +121,15 @@ fn unescape(value: &str) -> Result<String> {
                 Some(c @ ('\\' | ',' | '=')) => out.push(c),
                 other => {
                     let sequence: String = std::iter::once('\\').chain(other).collect();
-                    return Err(wrong(format!("invalid field selector: invalid escape sequence: {sequence}")));
+                    return Err(selector_error(format!("invalid field selector: invalid escape sequence: {sequence}")));
                 }
             },
             // Go prints the rune as a number here.
             ',' | '=' => {
-                return Err(wrong(format!("invalid field selector: unescaped character in value: {}", c as u32)));
+                return Err(selector_error(format!(
+                    "invalid field selector: unescaped character in value: {}",
+                    c as u32
+                )));
             }
             c => out.push(c),
         }

@@ -66,7 +66,7 @@ pub struct Requirement {
 }
 
 /// Go's `%q` for a slice inside field.Invalid: `["a", "b"]` is printed as `["a","b"]`, because it is converted to JSON.
-fn shown(values: &[Str]) -> String {
+fn format_values(values: &[Str]) -> String {
     let mut out = Vec::new();
     crate::json::write(&values.iter().collect::<Value>(), &mut out);
     String::from_utf8_lossy(&out).into_owned()
@@ -84,7 +84,7 @@ impl Requirement {
         }
         let mut count = |wrong: bool, sentence: &str| {
             if wrong {
-                errors.push(format!("values: Invalid value: {}: {sentence}", shown(&values)));
+                errors.push(format!("values: Invalid value: {}: {sentence}", format_values(&values)));
             }
         };
         match operator {

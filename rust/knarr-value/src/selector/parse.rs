@@ -40,7 +40,7 @@ fn token_of(text: &str) -> Option<Token> {
     })
 }
 
-fn special(b: u8) -> bool {
+fn is_special(b: u8) -> bool {
     b"=!(),><".contains(&b)
 }
 
@@ -57,9 +57,9 @@ fn scan(text: &str) -> Vec<(Token, String)> {
             return items;
         }
         let start = at;
-        if special(bytes[at]) {
+        if is_special(bytes[at]) {
             let mut last = None;
-            while at < bytes.len() && special(bytes[at]) {
+            while at < bytes.len() && is_special(bytes[at]) {
                 match token_of(&text[start..=at]) {
                     Some(token) => last = Some((token, text[start..=at].to_owned())),
                     None if last.is_some() => break,
@@ -71,7 +71,7 @@ fn scan(text: &str) -> Vec<(Token, String)> {
                 last.unwrap_or_else(|| (Token::Error, format!("error expected: keyword found '{}'", &text[start..at]))),
             );
         } else {
-            while at < bytes.len() && bytes[at] != 0 && !special(bytes[at]) && !b" \t\r\n".contains(&bytes[at]) {
+            while at < bytes.len() && bytes[at] != 0 && !is_special(bytes[at]) && !b" \t\r\n".contains(&bytes[at]) {
                 at += 1;
             }
             let word = &text[start..at];
@@ -85,7 +85,7 @@ struct Parser {
     at: usize,
 }
 
-fn found(literal: &str, expected: &str) -> Error {
+fn unexpected_token(literal: &str, expected: &str) -> Error {
     Error::LabelSelector(format!("found '{literal}', expected: {expected}"))
 }
 
@@ -94,66 +94,66 @@ impl LabelSelector {
     ///
     /// Errors: [`Error::LabelSelector`] with the text of labels.Parse.
     pub fn parse(text: &str) -> Result<Self> {
-        let mut requirements = requirements(text)?;
+        let mut requirements = parse_requirements(text)?;
         requirements.sort_by(|a, b| a.key.as_str().cmp(b.key.as_str()));
         Ok(LabelSelector { requirements, nothing: false })
     }
 }
 
-fn requirements(text: &str) -> Result<Vec<Requirement>> {
+fn parse_requirements(text: &str) -> Result<Vec<Requirement>> {
     let mut p = Parser { items: scan(text), at: 0 };
     let mut out = Vec::new();
     loop {
-        let (token, literal) = p.look();
+        let (token, literal) = p.peek();
         match token {
             Token::Identifier | Token::Not => {
-                let requirement = p.requirement();
+                let requirement = p.parse_requirement();
                 out.push(requirement.map_err(|e| Error::LabelSelector(format!("unable to parse requirement: {e}")))?);
                 let (token, literal) = p.next();
                 match token {
                     Token::End => return Ok(out),
                     Token::Comma => {
-                        let (token, literal) = p.look();
+                        let (token, literal) = p.peek();
                         if !matches!(token, Token::Identifier | Token::Not) {
-                            return Err(found(&literal, "identifier after ','"));
+                            return Err(unexpected_token(&literal, "identifier after ','"));
                         }
                     }
-                    _ => return Err(found(&literal, "',' or 'end of string'")),
+                    _ => return Err(unexpected_token(&literal, "',' or 'end of string'")),
                 }
             }
             Token::End => return Ok(out),
-            _ => return Err(found(&literal, "!, identifier, or 'end of string'")),
+            _ => return Err(unexpected_token(&literal, "!, identifier, or 'end of string'")),
         }
     }
 }
 
 impl Parser {
-    fn raw(&self) -> (Token, String) {
+    fn peek_raw(&self) -> (Token, String) {
         self.items.get(self.at).cloned().unwrap_or((Token::End, String::new()))
     }
 
     /// The current token, with `in` and `notin` treated as ordinary words.
-    fn look(&self) -> (Token, String) {
-        match self.raw() {
+    fn peek(&self) -> (Token, String) {
+        match self.peek_raw() {
             (Token::In | Token::NotIn, literal) => (Token::Identifier, literal),
             other => other,
         }
     }
 
     fn next(&mut self) -> (Token, String) {
-        let item = self.look();
+        let item = self.peek();
         self.at += 1;
         item
     }
 
-    fn requirement(&mut self) -> Result<Requirement> {
+    fn parse_requirement(&mut self) -> Result<Requirement> {
         let (mut token, mut key) = self.next();
         let negated = token == Token::Not;
         if negated {
             (token, key) = self.next();
         }
         if token != Token::Identifier {
-            return Err(found(&key, "identifier"));
+            return Err(unexpected_token(&key, "identifier"));
         }
         let sentences = formats::qualified_name(&key);
         if !sentences.is_empty() {
@@ -163,10 +163,10 @@ impl Parser {
         if negated {
             return Requirement::new(key, Operator::DoesNotExist, Vec::new());
         }
-        if matches!(self.look().0, Token::End | Token::Comma) {
+        if matches!(self.peek().0, Token::End | Token::Comma) {
             return Requirement::new(key, Operator::Exists, Vec::new());
         }
-        let (token, literal) = self.raw();
+        let (token, literal) = self.peek_raw();
         self.at += 1;
         let operator = match token {
             Token::In => Operator::In,
@@ -176,26 +176,26 @@ impl Parser {
             Token::NotEquals => Operator::NotEquals,
             Token::Greater => Operator::GreaterThan,
             Token::Less => Operator::LessThan,
-            _ => return Err(found(&literal, "in, notin, =, ==, !=, gt, lt")),
+            _ => return Err(unexpected_token(&literal, "in, notin, =, ==, !=, gt, lt")),
         };
         let values = match operator {
-            Operator::In | Operator::NotIn => self.values()?,
-            _ => self.exact()?,
+            Operator::In | Operator::NotIn => self.parse_values()?,
+            _ => self.parse_exact_value()?,
         };
         Requirement::new(key, operator, values.into_iter().map(Str::from).collect())
     }
 
-    fn values(&mut self) -> Result<BTreeSet<String>> {
+    fn parse_values(&mut self) -> Result<BTreeSet<String>> {
         let (token, literal) = self.next();
         if token != Token::Open {
             return Err(Error::LabelSelector(format!("found '{literal}' expected: '('")));
         }
-        let (token, literal) = self.look();
+        let (token, literal) = self.peek();
         match token {
             Token::Identifier | Token::Comma => {
-                let set = self.identifiers()?;
+                let set = self.parse_identifiers()?;
                 if self.next().0 != Token::Close {
-                    return Err(found(&literal, "')'"));
+                    return Err(unexpected_token(&literal, "')'"));
                 }
                 Ok(set)
             }
@@ -203,29 +203,29 @@ impl Parser {
                 self.at += 1;
                 Ok(BTreeSet::from([String::new()]))
             }
-            _ => Err(found(&literal, "',', ')' or identifier")),
+            _ => Err(unexpected_token(&literal, "',', ')' or identifier")),
         }
     }
 
     /// A list in which names may be missing: `(,a)`, `(a,,b)`, `(a,)` also contain the empty value.
-    fn identifiers(&mut self) -> Result<BTreeSet<String>> {
+    fn parse_identifiers(&mut self) -> Result<BTreeSet<String>> {
         let mut set = BTreeSet::new();
         loop {
             let (token, literal) = self.next();
             match token {
                 Token::Identifier => {
                     set.insert(literal);
-                    match self.look() {
+                    match self.peek() {
                         (Token::Comma, _) => {}
                         (Token::Close, _) => return Ok(set),
-                        (_, literal) => return Err(found(&literal, "',' or ')'")),
+                        (_, literal) => return Err(unexpected_token(&literal, "',' or ')'")),
                     }
                 }
                 Token::Comma => {
                     if set.is_empty() {
                         set.insert(String::new());
                     }
-                    match self.look().0 {
+                    match self.peek().0 {
                         Token::Close => {
                             set.insert(String::new());
                             return Ok(set);
@@ -237,18 +237,18 @@ impl Parser {
                         _ => {}
                     }
                 }
-                _ => return Err(found(&literal, "',', or identifier")),
+                _ => return Err(unexpected_token(&literal, "',', or identifier")),
             }
         }
     }
 
-    fn exact(&mut self) -> Result<BTreeSet<String>> {
-        if matches!(self.look().0, Token::End | Token::Comma) {
+    fn parse_exact_value(&mut self) -> Result<BTreeSet<String>> {
+        if matches!(self.peek().0, Token::End | Token::Comma) {
             return Ok(BTreeSet::from([String::new()]));
         }
         match self.next() {
             (Token::Identifier, literal) => Ok(BTreeSet::from([literal])),
-            (_, literal) => Err(found(&literal, "identifier")),
+            (_, literal) => Err(unexpected_token(&literal, "identifier")),
         }
     }
 }

@@ -17,11 +17,11 @@ pub const FORMAT: i64 = 1;
 /// The maximum size of the decompressed table; the committed one has some 300 kB.
 const TABLE_BYTES_MAX: u64 = 16 << 20;
 
-fn bad(what: impl Into<String>) -> Error {
+fn table_error(what: impl Into<String>) -> Error {
     Error::Table(what.into())
 }
 
-pub(super) fn table(bytes: &[u8]) -> Result<TypeTable> {
+pub(super) fn parse_table(bytes: &[u8]) -> Result<TypeTable> {
     let mut inflated = Vec::new();
     let text = if bytes.first() == Some(&b'{') {
         bytes
@@ -29,60 +29,63 @@ pub(super) fn table(bytes: &[u8]) -> Result<TypeTable> {
         flate2::read::ZlibDecoder::new(bytes)
             .take(TABLE_BYTES_MAX)
             .read_to_end(&mut inflated)
-            .map_err(|e| bad(format!("not zlib: {e}")))?;
+            .map_err(|e| table_error(format!("not zlib: {e}")))?;
         &inflated
     };
-    let document = json::from_slice(text).map_err(|e| bad(e.to_string()))?;
+    let document = json::from_slice(text).map_err(|e| table_error(e.to_string()))?;
     match document.get("format").and_then(Value::as_i64) {
         Some(FORMAT) => {}
         other => {
-            return Err(bad(format!("format {other:?}, expected {FORMAT}: run `python -m tools generate schema`")));
+            return Err(table_error(format!(
+                "format {other:?}, expected {FORMAT}: run `python -m tools generate schema`"
+            )));
         }
     }
-    let types = list(&document, "types")?.iter().map(one).collect::<Result<Vec<_>>>()?;
-    TypeTable::of(None, types)
+    let types = list(&document, "types")?.iter().map(parse_type).collect::<Result<Vec<_>>>()?;
+    TypeTable::build(None, types)
 }
 
 fn list<'a>(v: &'a Value, key: &str) -> Result<&'a [Value]> {
     match v.get(key) {
         None => Ok(&[]),
         Some(Value::List(items)) => Ok(items),
-        Some(_) => Err(bad(format!("{key} is not a list"))),
+        Some(_) => Err(table_error(format!("{key} is not a list"))),
     }
 }
 
 fn text<'a>(v: &'a Value, key: &str) -> Result<&'a str> {
-    v.get(key).and_then(Value::as_str).ok_or_else(|| bad(format!("{key} is not a string")))
+    v.get(key).and_then(Value::as_str).ok_or_else(|| table_error(format!("{key} is not a string")))
 }
 
 fn flag(v: &Value, key: &str) -> bool {
     v.get(key).is_some_and(|v| !v.is_zero())
 }
 
-fn word(v: &Value) -> Result<Str> {
-    v.as_str().map(Str::from).ok_or_else(|| bad("a word is not a string"))
+fn to_str(v: &Value) -> Result<Str> {
+    v.as_str().map(Str::from).ok_or_else(|| table_error("a word is not a string"))
 }
 
-fn one(v: &Value) -> Result<Type> {
+fn parse_type(v: &Value) -> Result<Type> {
     let mut t = Type {
         name: text(v, "n")?.into(),
-        fields: list(v, "f")?.iter().map(field).collect::<Result<_>>()?,
-        wire: list(v, "w")?.iter().map(wire).collect::<Result<_>>()?,
+        fields: list(v, "f")?.iter().map(parse_field).collect::<Result<_>>()?,
+        wire: list(v, "w")?.iter().map(parse_wire_item).collect::<Result<_>>()?,
         atomic: flag(v, "a"),
         ..Type::default()
     };
     for kind in list(v, "k")? {
         let [group, version, kind] = kind.as_list().unwrap_or(&[]) else {
-            return Err(bad(format!("kinds of {}", t.name)));
+            return Err(table_error(format!("kinds of {}", t.name)));
         };
-        t.kinds.push((word(group)?, word(version)?, word(kind)?));
+        t.kinds.push((to_str(group)?, to_str(version)?, to_str(kind)?));
     }
     Ok(t)
 }
 
-fn field(v: &Value) -> Result<Field> {
-    let mut f = Field::new(text(v, "n")?, shape(text(v, "s")?)?);
-    f.number = v.get("p").map_or(Some(0), |n| u32::try_from(n.as_i64()?).ok()).ok_or_else(|| bad("field number"))?;
+fn parse_field(v: &Value) -> Result<Field> {
+    let mut f = Field::new(text(v, "n")?, parse_shape(text(v, "s")?)?);
+    f.number =
+        v.get("p").map_or(Some(0), |n| u32::try_from(n.as_i64()?).ok()).ok_or_else(|| table_error("field number"))?;
     f.required = flag(v, "r");
     f.elide_zero = flag(v, "e");
     f.pointer = flag(v, "x");
@@ -95,28 +98,28 @@ fn field(v: &Value) -> Result<Field> {
         Some(Some("atomic")) => ListType::Atomic,
         Some(Some("set")) => ListType::Set,
         Some(Some("map")) => ListType::Map,
-        Some(other) => return Err(bad(format!("list type {other:?}"))),
+        Some(other) => return Err(table_error(format!("list type {other:?}"))),
     };
-    f.keys = list(v, "k")?.iter().map(word).collect::<Result<_>>()?;
+    f.keys = list(v, "k")?.iter().map(to_str).collect::<Result<_>>()?;
     f.patch = match v.get("ps").map(|l| l.as_str()) {
         None => PatchStrategy::Default,
         Some(Some("merge")) => PatchStrategy::Merge,
         Some(Some("replace")) => PatchStrategy::Replace,
         Some(Some("retainKeys")) => PatchStrategy::RetainKeys,
         Some(Some("merge,retainKeys")) => PatchStrategy::MergeRetainKeys,
-        Some(other) => return Err(bad(format!("patch strategy {other:?}"))),
+        Some(other) => return Err(table_error(format!("patch strategy {other:?}"))),
     };
-    f.merge_key = v.get("pk").map(word).transpose()?;
+    f.merge_key = v.get("pk").map(to_str).transpose()?;
     Ok(f)
 }
 
-fn shape(s: &str) -> Result<Shape> {
-    let id = |s: &str| s.parse().map(TypeId).map_err(|_| bad(format!("shape {s:?}")));
+fn parse_shape(s: &str) -> Result<Shape> {
+    let id = |s: &str| s.parse().map(TypeId).map_err(|_| table_error(format!("shape {s:?}")));
     if let Some(inner) = s.strip_prefix("[]") {
-        return Ok(Shape::List(Box::new(shape(inner)?)));
+        return Ok(Shape::List(Box::new(parse_shape(inner)?)));
     }
     if let Some(inner) = s.strip_prefix("{}") {
-        return Ok(Shape::Map(Box::new(shape(inner)?)));
+        return Ok(Shape::Map(Box::new(parse_shape(inner)?)));
     }
     if let Some((kind, n)) = s.split_once('#') {
         return match kind {
@@ -124,7 +127,7 @@ fn shape(s: &str) -> Result<Shape> {
             "OrBool" => Ok(Shape::OrBool(id(n)?)),
             "OrList" => Ok(Shape::OrList(id(n)?)),
             "OrStrings" => Ok(Shape::OrStrings(id(n)?)),
-            _ => Err(bad(format!("shape {s:?}"))),
+            _ => Err(table_error(format!("shape {s:?}"))),
         };
     }
     Ok(match s {
@@ -141,16 +144,18 @@ fn shape(s: &str) -> Result<Shape> {
         "Fields" => Shape::Fields,
         "Raw" => Shape::Raw,
         "Any" => Shape::Any,
-        _ => return Err(bad(format!("shape {s:?}"))),
+        _ => return Err(table_error(format!("shape {s:?}"))),
     })
 }
 
-fn wire(v: &Value) -> Result<WireItem> {
-    let number = |v: &Value| v.as_i64().and_then(|n| u32::try_from(n).ok()).ok_or_else(|| bad("wire item"));
+fn parse_wire_item(v: &Value) -> Result<WireItem> {
+    let number = |v: &Value| v.as_i64().and_then(|n| u32::try_from(n).ok()).ok_or_else(|| table_error("wire item"));
     match v {
         Value::List(pair) => match pair.as_slice() {
-            [n, Value::List(items)] => Ok(WireItem::Nested(number(n)?, items.iter().map(wire).collect::<Result<_>>()?)),
-            _ => Err(bad("wire item")),
+            [n, Value::List(items)] => {
+                Ok(WireItem::Nested(number(n)?, items.iter().map(parse_wire_item).collect::<Result<_>>()?))
+            }
+            _ => Err(table_error("wire item")),
         },
         other => Ok(WireItem::Field(number(other)?)),
     }

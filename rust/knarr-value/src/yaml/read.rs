@@ -6,9 +6,9 @@ use base64::Engine;
 use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 use hashbrown::HashSet;
 
-use super::tree::{CORE, Content, Node};
+use super::tree::{CORE_TAG_PREFIX, Content, Node};
 use crate::json::{DUPLICATES_MAX, Duplicates};
-use crate::{Error, Map, Parsed, Str, Value, json};
+use crate::{Document, Error, Map, Str, Value, json};
 
 /// A step from a collection to one of its nodes.
 #[derive(Clone, Debug)]
@@ -26,10 +26,10 @@ struct Reader {
 
 impl Node {
     /// The value that Kubernetes reads. Errors: [`Error::Yaml`] if it has no JSON form.
-    pub fn read(&self) -> Result<Parsed, Error> {
+    pub fn read(&self) -> Result<Document, Error> {
         let mut reader = Reader::default();
-        let value = reader.value(self)?;
-        Ok(Parsed { value, duplicates: reader.duplicates.paths, repeated: reader.repeated })
+        let value = reader.read_value(self)?;
+        Ok(Document { value, duplicates: reader.duplicates.paths, repeated: reader.repeated })
     }
 
     /// The line of the key or item at `path`. If there is none, that of its nearest parent.
@@ -51,7 +51,7 @@ impl Node {
     fn entry(&self, name: &str) -> Option<(&Node, &Node)> {
         let Content::Mapping(entries) = &self.content else { return None };
         entries.iter().rev().find_map(|(key, value)| match &key.content {
-            _ if key.is_merge_key() => value.merged().iter().find_map(|source| source.entry(name)),
+            _ if key.is_merge_key() => value.merge_sources().iter().find_map(|source| source.entry(name)),
             Content::Scalar { text, .. } if text == name || key.key().is_ok_and(|key| key == name) => {
                 Some((key, value))
             }
@@ -69,7 +69,7 @@ impl Node {
 
     /// `int` for `!!int`. Other tags are returned whole.
     fn short_tag(&self) -> Option<&str> {
-        self.tag.as_deref().map(|tag| tag.strip_prefix(CORE).unwrap_or(tag))
+        self.tag.as_deref().map(|tag| tag.strip_prefix(CORE_TAG_PREFIX).unwrap_or(tag))
     }
 
     fn is_merge_key(&self) -> bool {
@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// The mappings that this value of a merge key names. The first takes precedence.
-    fn merged(&self) -> &[Node] {
+    fn merge_sources(&self) -> &[Node] {
         if let Content::Sequence(items) = &self.content { items } else { std::slice::from_ref(self) }
     }
 
@@ -87,11 +87,11 @@ impl Node {
         let Content::Scalar { text, plain } = &self.content else {
             return Err(self.error("invalid map key: a value that begins with `{` or `[` needs quotes to be text"));
         };
-        if let Some(name) = not_finite(text).filter(|_| *plain && self.tag.is_none()) {
+        if let Some(name) = non_finite_name(text).filter(|_| *plain && self.tag.is_none()) {
             return Ok(name.into());
         }
-        let is_float = || self.short_tag() == Some("float") || integer(&text.replace('_', "")).is_none();
-        match scalar(text, *plain, self.short_tag()).map_err(|message| self.error(message))? {
+        let is_float = || self.short_tag() == Some("float") || parse_integer(&text.replace('_', "")).is_none();
+        match resolve_scalar(text, *plain, self.short_tag()).map_err(|message| self.error(message))? {
             Value::Str(text) => Ok(text),
             Value::Null => Err(self.error("unsupported map key of type: null")),
             // Kubernetes rejects an integer beyond 63 bits here. As a float it would lose digits.
@@ -102,46 +102,46 @@ impl Node {
 }
 
 impl Reader {
-    fn value(&mut self, node: &Node) -> Result<Value, Error> {
+    fn read_value(&mut self, node: &Node) -> Result<Value, Error> {
         match &node.content {
             Content::Scalar { text, plain } => {
-                scalar(text, *plain, node.short_tag()).map_err(|message| node.error(message))
+                resolve_scalar(text, *plain, node.short_tag()).map_err(|message| node.error(message))
             }
             Content::Sequence(items) => {
                 let mut values = Vec::with_capacity(items.len());
                 for (index, item) in items.iter().enumerate() {
                     self.path.push(Step::Index(index));
-                    values.push(self.value(item)?);
+                    values.push(self.read_value(item)?);
                     self.path.pop();
                 }
                 Ok(Value::List(values))
             }
             Content::Mapping(entries) => {
                 let mut map = Map::with_capacity(entries.len());
-                self.fill(&mut map, entries)?;
+                self.insert_entries(&mut map, entries)?;
                 Ok(Value::Map(map))
             }
         }
     }
 
     /// Later entries replace earlier ones. As in go-yaml, but not in the specification, that holds for `<<` too.
-    fn fill(&mut self, map: &mut Map, entries: &[(Node, Node)]) -> Result<(), Error> {
+    fn insert_entries(&mut self, map: &mut Map, entries: &[(Node, Node)]) -> Result<(), Error> {
         // Overriding a merged key is not a duplicate, so with merges the map alone cannot detect duplicates.
         let merges = !map.is_empty() || entries.iter().any(|(key, _)| key.is_merge_key());
         let mut written = merges.then(HashSet::new);
         for (key_node, node) in entries {
             if key_node.is_merge_key() {
-                for source in node.merged().iter().rev() {
+                for source in node.merge_sources().iter().rev() {
                     let Content::Mapping(entries) = &source.content else {
                         return Err(source.error("map merge requires map or sequence of maps as the value"));
                     };
-                    self.fill(map, entries)?;
+                    self.insert_entries(map, entries)?;
                 }
                 continue;
             }
             let key = key_node.key()?;
             self.path.push(Step::Key(key.clone()));
-            let replaced = map.insert(key.clone(), self.value(node)?).is_some();
+            let replaced = map.insert(key.clone(), self.read_value(node)?).is_some();
             if written.as_mut().map_or(replaced, |written| !written.insert(key.clone())) {
                 if self.repeated.len() < DUPLICATES_MAX {
                     self.repeated.push((node.line, key.to_string()));
@@ -176,17 +176,17 @@ fn float_key(key: f64) -> String {
     }
 }
 
-fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
+fn resolve_scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
     let (tag, fits): (&str, fn(&Value) -> bool) = match tag {
         None if plain => return resolve(text),
-        Some("binary") => return binary(text),
+        Some("binary") => return decode_binary(text),
         Some(tag @ "bool") => (tag, |value| matches!(value, Value::Bool(_))),
         Some(tag @ "null") => (tag, Value::is_null),
         Some(tag @ ("int" | "float")) => (tag, |value| value.as_f64().is_some()),
         _ => return Ok(text.into()),
     };
     let value = resolve(text)?;
-    if fits(&value) && (tag != "int" || integer(&text.replace('_', "")).is_some()) {
+    if fits(&value) && (tag != "int" || parse_integer(&text.replace('_', "")).is_some()) {
         Ok(value)
     } else {
         Err(format!("cannot decode `{text}` as a !!{tag}"))
@@ -194,7 +194,7 @@ fn scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, String> {
 }
 
 /// Each byte that is not UTF-8 becomes U+FFFD, as in Go's JSON.
-fn binary(text: &str) -> Result<Value, String> {
+fn decode_binary(text: &str) -> Result<Value, String> {
     let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
     let bytes =
         GeneralPurpose::new(&base64::alphabet::STANDARD, config).decode(text.split_whitespace().collect::<String>());
@@ -207,7 +207,7 @@ fn binary(text: &str) -> Result<Value, String> {
 }
 
 /// The canonical spelling of NaN or an infinity, if the text is one.
-fn not_finite(text: &str) -> Option<&'static str> {
+fn non_finite_name(text: &str) -> Option<&'static str> {
     match text {
         ".nan" | ".NaN" | ".NAN" => Some(".nan"),
         ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Some(".inf"),
@@ -228,7 +228,7 @@ pub(super) fn resolve(text: &str) -> Result<Value, String> {
         "" | "~" | "null" | "Null" | "NULL" => return Ok(Value::Null),
         _ => {}
     }
-    match not_finite(text) {
+    match non_finite_name(text) {
         Some(".nan") => return Err("unsupported value: NaN".to_owned()),
         Some(".inf") => return Err("unsupported value: +Inf".to_owned()),
         Some(_) => return Err("unsupported value: -Inf".to_owned()),
@@ -236,10 +236,10 @@ pub(super) fn resolve(text: &str) -> Result<Value, String> {
     }
     let first = text.as_bytes()[0];
     let number = match first {
-        b'.' if separates_digits(text) => float(&text.replace('_', "")),
+        b'.' if separates_digits(text) => parse_float(&text.replace('_', "")),
         b'+' | b'-' | b'0'..=b'9' => {
             let bare = text.replace('_', "");
-            integer(&bare).or_else(|| float(&bare))
+            parse_integer(&bare).or_else(|| parse_float(&bare))
         }
         _ => None,
     };
@@ -253,7 +253,7 @@ fn separates_digits(text: &str) -> bool {
 }
 
 /// strconv.ParseInt with base 0: 0x, 0o, 0b and a bare leading 0 for octal.
-fn integer(text: &str) -> Option<Value> {
+fn parse_integer(text: &str) -> Option<Value> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),
@@ -281,7 +281,7 @@ fn integer(text: &str) -> Option<Value> {
 }
 
 /// `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`; a whole one becomes an integer in JSON.
-fn float(text: &str) -> Option<Value> {
+fn parse_float(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.find(['e', 'E']) {
         Some(at) => (&unsigned[..at], Some(&unsigned[at + 1..])),

@@ -25,22 +25,22 @@ impl Breaks {
         match self.first {
             Some('\n') if self.empty_lines.is_empty() => text.push(' '),
             Some('\n') => text.push_str(&self.empty_lines),
-            _ => self.keep_in(text),
+            _ => self.append_to(text),
         }
     }
 
-    fn keep_in(self, text: &mut Str) {
+    fn append_to(self, text: &mut Str) {
         text.extend(self.first);
         text.push_str(&self.empty_lines);
     }
 }
 
 /// Reads a scalar without quotes, and the white space after it. Also returns whether that has ended the line.
-pub(super) fn plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: bool) -> Result<(Str, bool), Error> {
+pub(super) fn read_plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: bool) -> Result<(Str, bool), Error> {
     let indent = parent.map_or(0, |column| column + 1);
     let (mut text, mut blanks, mut breaks) = (Str::default(), "", Breaks::default());
     while !cursor.at_document_marker() && cursor.peek() != '#' {
-        let word = plain_word(cursor, in_flow);
+        let word = read_plain_word(cursor, in_flow);
         if word.is_empty() {
             break;
         }
@@ -66,7 +66,7 @@ pub(super) fn plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: boo
     Ok((text, breaks.first.is_some()))
 }
 
-fn plain_word<'t>(cursor: &mut Cursor<'t>, in_flow: bool) -> &'t str {
+fn read_plain_word<'t>(cursor: &mut Cursor<'t>, in_flow: bool) -> &'t str {
     let start = cursor.rest;
     loop {
         let c = cursor.peek();
@@ -78,7 +78,7 @@ fn plain_word<'t>(cursor: &mut Cursor<'t>, in_flow: bool) -> &'t str {
 }
 
 /// Reads a scalar in single or double quotes. Its later lines need no indentation.
-pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
+pub(super) fn read_quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
     let start = cursor.mark;
     let quote = cursor.take();
     let mut text = Str::default();
@@ -99,14 +99,14 @@ pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
             '\\' => {
                 cursor.take();
                 if cursor.take_break().is_some() {
-                    breaks_in_quotes(cursor).keep_in(&mut text);
+                    read_breaks_in_quotes(cursor).append_to(&mut text);
                 } else {
-                    text.push(escape(cursor)?);
+                    text.push(read_escape(cursor)?);
                 }
             }
             _ => {
                 let blanks = cursor.take_while(is_blank);
-                let breaks = breaks_in_quotes(cursor);
+                let breaks = read_breaks_in_quotes(cursor);
                 if breaks.first.is_none() {
                     text.push_str(blanks);
                 }
@@ -116,7 +116,7 @@ pub(super) fn quoted(cursor: &mut Cursor<'_>) -> Result<Str, Error> {
     }
 }
 
-fn breaks_in_quotes(cursor: &mut Cursor<'_>) -> Breaks {
+fn read_breaks_in_quotes(cursor: &mut Cursor<'_>) -> Breaks {
     let mut breaks = Breaks::default();
     loop {
         cursor.take_while(is_blank);
@@ -126,7 +126,7 @@ fn breaks_in_quotes(cursor: &mut Cursor<'_>) -> Breaks {
 }
 
 /// Reads what follows a backslash. JSON's `\/` and surrogate pairs are accepted too.
-fn escape(cursor: &mut Cursor<'_>) -> Result<char, Error> {
+fn read_escape(cursor: &mut Cursor<'_>) -> Result<char, Error> {
     let start = cursor.mark;
     let code = match cursor.take() {
         c @ (' ' | '\t' | '"' | '\'' | '\\' | '/') => c.into(),
@@ -143,13 +143,13 @@ fn escape(cursor: &mut Cursor<'_>) -> Result<char, Error> {
         '_' => 0xa0,
         'L' => 0x2028,
         'P' => 0x2029,
-        'x' => hexadecimal(cursor, 2)?,
-        'U' => hexadecimal(cursor, 8)?,
-        'u' => match hexadecimal(cursor, 4)? {
+        'x' => read_hex(cursor, 2)?,
+        'U' => read_hex(cursor, 8)?,
+        'u' => match read_hex(cursor, 4)? {
             high @ 0xd800..0xdc00 if cursor.rest.starts_with("\\u") => {
                 cursor.take();
                 cursor.take();
-                match hexadecimal(cursor, 4)? {
+                match read_hex(cursor, 4)? {
                     low @ 0xdc00..0xe000 => 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00),
                     _ => high,
                 }
@@ -161,7 +161,7 @@ fn escape(cursor: &mut Cursor<'_>) -> Result<char, Error> {
     char::from_u32(code).ok_or_else(|| start.error("found invalid Unicode character escape code"))
 }
 
-fn hexadecimal(cursor: &mut Cursor<'_>, digits: usize) -> Result<u32, Error> {
+fn read_hex(cursor: &mut Cursor<'_>, digits: usize) -> Result<u32, Error> {
     let start = cursor.mark;
     let code = (0..digits).try_fold(0, |code, _| Some(code << 4 | cursor.take().to_digit(16)?));
     // The spelling is go-yaml's.
@@ -169,7 +169,7 @@ fn hexadecimal(cursor: &mut Cursor<'_>, digits: usize) -> Result<u32, Error> {
 }
 
 /// Reads a scalar that begins with `|` or `>`.
-pub(super) fn block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<Str, Error> {
+pub(super) fn read_block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<Str, Error> {
     let folded = cursor.take() == '>';
     let (mut chomping, mut indent) = (None, None);
     loop {
@@ -196,7 +196,7 @@ pub(super) fn block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<St
         if folds && last_folds {
             breaks.fold_into(&mut text);
         } else {
-            breaks.keep_in(&mut text);
+            breaks.append_to(&mut text);
         }
         last_folds = folds;
         text.push_str(cursor.take_while(|_| true));
@@ -207,7 +207,7 @@ pub(super) fn block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Result<St
         return Err(cursor.mark.error("found a tab character where an indentation space is expected"));
     }
     match chomping {
-        Some('+') => breaks.keep_in(&mut text),
+        Some('+') => breaks.append_to(&mut text),
         Some(_) => {}
         None => text.extend(breaks.first),
     }

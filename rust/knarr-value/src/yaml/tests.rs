@@ -107,8 +107,9 @@ fn utf16_is_recognized_by_its_byte_order_mark() {
 
 #[test]
 fn a_path_leads_to_its_line() {
-    let root =
-        nodes(b"# head\nbase: &base\n  k: 1\nlist:\n- a\n- k: 2\n  <<: *base\n  own:\n    3\n").unwrap().remove(0);
+    let root = parse_nodes(b"# head\nbase: &base\n  k: 1\nlist:\n- a\n- k: 2\n  <<: *base\n  own:\n    3\n")
+        .unwrap()
+        .remove(0);
     let line = |last: &str| root.line_of(&[Step::Key("list".into()), Step::Index(1), Step::Key(last.into())]);
     assert_eq!((root.line_of(&[]), line("own"), line("k"), line("missing")), (2, 8, 3, 6));
 }

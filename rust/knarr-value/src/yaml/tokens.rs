@@ -46,7 +46,7 @@ pub(super) enum Token<'t> {
     End,
 }
 
-struct Queued<'t> {
+struct QueuedToken<'t> {
     token: Token<'t>,
     mark: Mark,
     may_be_key: bool,
@@ -54,7 +54,7 @@ struct Queued<'t> {
 
 /// A token that begins a key if a colon follows in its line.
 #[derive(Clone, Copy)]
-struct Candidate {
+struct KeyCandidate {
     /// How many tokens precede it.
     number: usize,
     mark: Mark,
@@ -64,13 +64,13 @@ struct Candidate {
 
 pub(super) struct Tokens<'t> {
     cursor: Cursor<'t>,
-    queue: VecDeque<Queued<'t>>,
+    queue: VecDeque<QueuedToken<'t>>,
     taken: usize,
     /// The columns of the open block collections.
     indents: Vec<usize>,
-    candidate: Option<Candidate>,
+    candidate: Option<KeyCandidate>,
     /// For each open flow collection, the candidate outside it.
-    outer: Vec<Option<Candidate>>,
+    outer: Vec<Option<KeyCandidate>>,
     key_allowed: bool,
     /// The last token opened a flow collection, or was a comma or a colon.
     before_node: bool,
@@ -91,7 +91,7 @@ impl<'t> Tokens<'t> {
     }
 
     pub fn peek(&mut self) -> Result<(&Token<'t>, Mark), Error> {
-        while self.queue.front().is_none_or(|next| next.may_be_key && self.is_near(next.mark)) {
+        while self.queue.front().is_none_or(|next| next.may_be_key && self.may_end_key(next.mark)) {
             self.scan()?;
         }
         let outermost = self.outer.first().unwrap_or(&self.candidate);
@@ -117,13 +117,13 @@ impl<'t> Tokens<'t> {
     }
 
     /// Whether a colon here could belong to a key that begins at `mark`.
-    fn is_near(&self, mark: Mark) -> bool {
+    fn may_end_key(&self, mark: Mark) -> bool {
         mark.line == self.cursor.mark.line && self.cursor.mark.chars <= mark.chars + KEY_CHARS_MAX
     }
 
     fn push(&mut self, token: Token<'t>, mark: Mark) {
         self.before_node = matches!(token, Token::Open(_) | Token::Comma | Token::Value);
-        self.queue.push_back(Queued { token, mark, may_be_key: false });
+        self.queue.push_back(QueuedToken { token, mark, may_be_key: false });
     }
 
     /// Adds the next token of the text to the queue, after those that its indentation implies.
@@ -159,7 +159,7 @@ impl<'t> Tokens<'t> {
             }
             '|' | '>' if !self.in_flow() => {
                 self.drop_candidate()?;
-                let text = scalars::block(&mut self.cursor, self.indents.last().copied())?;
+                let text = scalars::read_block(&mut self.cursor, self.indents.last().copied())?;
                 self.key_allowed = true;
                 self.push(Token::Scalar { text, plain: false }, mark);
                 return Ok(());
@@ -205,7 +205,7 @@ impl<'t> Tokens<'t> {
         if may_be_key {
             self.drop_candidate()?;
             let required = !self.in_flow() && self.indents.last() == Some(&mark.column);
-            self.candidate = Some(Candidate { number: self.taken + self.queue.len(), mark, required });
+            self.candidate = Some(KeyCandidate { number: self.taken + self.queue.len(), mark, required });
         }
         let token = match c {
             '[' | '{' => {
@@ -213,24 +213,24 @@ impl<'t> Tokens<'t> {
                 self.key_allowed = true;
                 Token::Open(self.cursor.take())
             }
-            '&' => Token::Anchor(self.name()?),
-            '*' => Token::Alias(self.name()?),
-            '!' => Token::Tag(self.tag()?),
-            '\'' | '"' => Token::Scalar { text: scalars::quoted(&mut self.cursor)?, plain: false },
+            '&' => Token::Anchor(self.scan_name()?),
+            '*' => Token::Alias(self.scan_name()?),
+            '!' => Token::Tag(self.scan_tag()?),
+            '\'' | '"' => Token::Scalar { text: scalars::read_quoted(&mut self.cursor)?, plain: false },
             _ => {
                 let (parent, in_flow) = (self.indents.last().copied(), self.in_flow());
-                let (text, ended_line) = scalars::plain(&mut self.cursor, parent, in_flow)?;
+                let (text, ended_line) = scalars::read_plain(&mut self.cursor, parent, in_flow)?;
                 self.key_allowed = ended_line;
                 Token::Scalar { text, plain: true }
             }
         };
         self.before_node = matches!(token, Token::Open(_));
-        self.queue.push_back(Queued { token, mark, may_be_key });
+        self.queue.push_back(QueuedToken { token, mark, may_be_key });
         Ok(())
     }
 
     /// The name after `&` or `*`. Where go-yaml would reject it, it extends as far as in YAML 1.2.
-    fn name(&mut self) -> Result<&'t str, Error> {
+    fn scan_name(&mut self) -> Result<&'t str, Error> {
         self.cursor.take();
         let start = self.cursor.clone();
         let mut name = self.cursor.take_while(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-'));
@@ -244,7 +244,7 @@ impl<'t> Tokens<'t> {
         Ok(name)
     }
 
-    fn tag(&mut self) -> Result<&'t str, Error> {
+    fn scan_tag(&mut self) -> Result<&'t str, Error> {
         self.cursor.take();
         let brackets = if self.cursor.peek() == '<' { "<>" } else { "" };
         let in_uri = |c: char| c.is_ascii_alphanumeric() || "-_;/?:@&=+$,.!~*'()[]%".contains(c);
@@ -282,15 +282,15 @@ impl<'t> Tokens<'t> {
 
     /// A colon has been found. Returns whether it makes the candidate a key.
     fn confirm_key(&mut self) -> bool {
-        let Some(key) = self.candidate.filter(|key| self.is_near(key.mark) && key.number >= self.taken) else {
+        let Some(key) = self.candidate.filter(|key| self.may_end_key(key.mark) && key.number >= self.taken) else {
             return false;
         };
         self.candidate = None;
         let at = key.number - self.taken;
         self.queue[at].may_be_key = false;
-        self.queue.insert(at, Queued { token: Token::Key, mark: key.mark, may_be_key: false });
+        self.queue.insert(at, QueuedToken { token: Token::Key, mark: key.mark, may_be_key: false });
         if self.indent_to(key.mark.column) {
-            self.queue.insert(at, Queued { token: Token::BlockMapping, mark: key.mark, may_be_key: false });
+            self.queue.insert(at, QueuedToken { token: Token::BlockMapping, mark: key.mark, may_be_key: false });
         }
         true
     }

@@ -11,7 +11,7 @@ use crate::json::DEPTH_MAX;
 use crate::{Error, Str, Value};
 
 /// The prefix that `!!` stands for.
-pub(super) const CORE: &str = "tag:yaml.org,2002:";
+pub(super) const CORE_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 
 /// A node as it is written. An alias is a copy of its anchor's node; collections are shared, so that is cheap.
 #[derive(Clone, Debug)]
@@ -47,14 +47,14 @@ impl Node {
 
 /// The syntactic context of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Context {
     Flow,
     Block,
     /// In a block mapping, where a sequence need not be indented.
     Entry,
 }
 
-struct Anchored {
+struct AnchoredNode {
     node: Node,
     /// The approximate memory of its value.
     bytes: usize,
@@ -65,7 +65,7 @@ struct Anchored {
 struct Parser<'t> {
     tokens: Tokens<'t>,
     /// None while the anchor's node is being read.
-    anchors: HashMap<&'t str, Option<Anchored>>,
+    anchors: HashMap<&'t str, Option<AnchoredNode>>,
     /// From `%TAG`: handles without their first `!`, and prefixes.
     handles: HashMap<&'t str, &'t str>,
     /// The approximate memory of the values of all nodes so far.
@@ -77,7 +77,7 @@ struct Parser<'t> {
 }
 
 /// The root nodes of all documents, also of empty ones.
-pub(super) fn documents(text: &str) -> Result<Vec<Node>, Error> {
+pub(super) fn parse_documents(text: &str) -> Result<Vec<Node>, Error> {
     let mut parser = Parser {
         tokens: Tokens::new(text)?,
         anchors: HashMap::new(),
@@ -92,7 +92,7 @@ pub(super) fn documents(text: &str) -> Result<Vec<Node>, Error> {
         if *parser.tokens.peek()?.0 == Token::End {
             return Ok(roots);
         }
-        roots.push(parser.document()?);
+        roots.push(parser.parse_document()?);
     }
 }
 
@@ -101,7 +101,7 @@ fn ends_document(token: &Token<'_>) -> bool {
 }
 
 impl<'t> Parser<'t> {
-    fn document(&mut self) -> Result<Node, Error> {
+    fn parse_document(&mut self) -> Result<Node, Error> {
         (self.anchors, self.handles) = Default::default();
         let mut needs_start = false;
         while let (&Token::Directive(line), _) = self.tokens.peek()? {
@@ -116,7 +116,7 @@ impl<'t> Parser<'t> {
         let root = match start {
             None if needs_start => return Err(mark.error("did not find expected <document start>")),
             Some(start) if ends_document(next) => Node::empty(start),
-            _ => self.node(Place::Block, 0)?,
+            _ => self.parse_node(Context::Block, 0)?,
         };
         // go-yaml stops here, silently dropping lines that are indented less than the first.
         let (next, mark) = self.tokens.peek()?;
@@ -124,11 +124,11 @@ impl<'t> Parser<'t> {
     }
 
     /// `depth`: how many collections enclose the node.
-    fn node(&mut self, place: Place, depth: usize) -> Result<Node, Error> {
+    fn parse_node(&mut self, place: Context, depth: usize) -> Result<Node, Error> {
         let (first, start) = self.tokens.peek()?;
         if let Token::Alias(name) = *first {
             self.tokens.take()?;
-            return self.alias(name, start, depth);
+            return self.resolve_alias(name, start, depth);
         }
         let (mut anchor, mut tag) = (None, None);
         loop {
@@ -143,7 +143,7 @@ impl<'t> Parser<'t> {
             self.anchors.insert(name, None);
         }
         let (bytes_before, deepest_before) = (self.bytes, std::mem::replace(&mut self.deepest, depth));
-        let content = match self.content(place, depth)? {
+        let content = match self.parse_content(place, depth)? {
             Some(content) => content,
             None if anchor.is_some() || tag.is_some() => Node::empty(start).content,
             None => return Err(self.tokens.peek()?.1.error("did not find expected node content")),
@@ -152,32 +152,35 @@ impl<'t> Parser<'t> {
         let node = Node { line: start.line, tag, content };
         // A nested anchor with the same name comes later in the text, so it wins.
         if let Some(slot @ None) = anchor.and_then(|name| self.anchors.get_mut(name)) {
-            *slot =
-                Some(Anchored { node: node.clone(), bytes: self.bytes - bytes_before, height: self.deepest - depth });
+            *slot = Some(AnchoredNode {
+                node: node.clone(),
+                bytes: self.bytes - bytes_before,
+                height: self.deepest - depth,
+            });
         }
         self.deepest = self.deepest.max(deepest_before);
         Ok(node)
     }
 
-    fn alias(&mut self, name: &str, mark: Mark, depth: usize) -> Result<Node, Error> {
+    fn resolve_alias(&mut self, name: &str, mark: Mark, depth: usize) -> Result<Node, Error> {
         let (node, bytes, height) = match self.anchors.get(name) {
             None => return Err(mark.error(format!("unknown anchor '{name}' referenced"))),
             Some(None) => return Err(mark.error(format!("anchor '{name}' value contains itself"))),
             Some(Some(anchored)) => (anchored.node.clone(), anchored.bytes, anchored.height),
         };
-        self.copy(bytes, mark)?;
+        self.charge_copy(bytes, mark)?;
         self.bytes += bytes;
-        self.reach(depth + height)?;
+        self.check_depth(depth + height)?;
         Ok(Node { line: mark.line, ..node })
     }
 
-    fn copy(&mut self, bytes: usize, mark: Mark) -> Result<(), Error> {
+    fn charge_copy(&mut self, bytes: usize, mark: Mark) -> Result<(), Error> {
         let left = self.copies_left.checked_sub(bytes);
         self.copies_left = left.ok_or_else(|| mark.error("document contains excessive aliasing"))?;
         Ok(())
     }
 
-    fn reach(&mut self, depth: usize) -> Result<(), Error> {
+    fn check_depth(&mut self, depth: usize) -> Result<(), Error> {
         self.deepest = self.deepest.max(depth);
         if depth > DEPTH_MAX { Err(Error::TooDeep) } else { Ok(()) }
     }
@@ -197,17 +200,17 @@ impl<'t> Parser<'t> {
             _ if suffix.is_empty() => return Err(mark.error("did not find expected tag URI")),
             (Some(prefix), _) => prefix,
             (None, "") => "!",
-            (None, "!") => CORE,
+            (None, "!") => CORE_TAG_PREFIX,
             (None, _) => return Err(mark.error("found undefined tag handle")),
         };
-        self.copy(prefix.len(), mark)?;
+        self.charge_copy(prefix.len(), mark)?;
         Ok(format!("{prefix}{suffix}"))
     }
 
     /// None if the next token begins neither a scalar nor a collection.
-    fn content(&mut self, place: Place, depth: usize) -> Result<Option<Content>, Error> {
+    fn parse_content(&mut self, place: Context, depth: usize) -> Result<Option<Content>, Error> {
         let opening = match self.tokens.peek()?.0 {
-            Token::Item if place == Place::Entry => Token::Item,
+            Token::Item if place == Context::Entry => Token::Item,
             Token::BlockSequence | Token::BlockMapping | Token::Open(_) | Token::Scalar { .. } => self.tokens.take()?.0,
             _ => return Ok(None),
         };
@@ -216,27 +219,27 @@ impl<'t> Parser<'t> {
             return Ok(Some(Content::Scalar { text, plain }));
         }
         let depth = depth + 1;
-        self.reach(depth)?;
+        self.check_depth(depth)?;
         Ok(Some(match opening {
-            Token::Open('[') => self.flow_sequence(depth)?,
-            Token::Open(_) => self.flow_mapping(depth)?,
-            Token::BlockMapping => self.block_mapping(depth)?,
-            _ => self.block_sequence(opening == Token::BlockSequence, depth)?,
+            Token::Open('[') => self.parse_flow_sequence(depth)?,
+            Token::Open(_) => self.parse_flow_mapping(depth)?,
+            Token::BlockMapping => self.parse_block_mapping(depth)?,
+            _ => self.parse_block_sequence(opening == Token::BlockSequence, depth)?,
         }))
     }
 
     /// The node after the indicator at `mark`, which may be left out.
-    fn optional_node(&mut self, place: Place, mark: Mark, depth: usize) -> Result<Node, Error> {
+    fn parse_optional_node(&mut self, place: Context, mark: Mark, depth: usize) -> Result<Node, Error> {
         let absent = match self.tokens.peek()?.0 {
-            Token::Value | Token::Key | Token::BlockEnd => place != Place::Flow,
-            Token::Item => place == Place::Block,
-            Token::Comma | Token::Close(_) => place == Place::Flow,
+            Token::Value | Token::Key | Token::BlockEnd => place != Context::Flow,
+            Token::Item => place == Context::Block,
+            Token::Comma | Token::Close(_) => place == Context::Flow,
             _ => false,
         };
-        if absent { Ok(self.absent(mark)) } else { self.node(place, depth) }
+        if absent { Ok(self.empty_node(mark)) } else { self.parse_node(place, depth) }
     }
 
-    fn absent(&mut self, mark: Mark) -> Node {
+    fn empty_node(&mut self, mark: Mark) -> Node {
         self.bytes += size_of::<Value>();
         Node::empty(mark)
     }
@@ -246,10 +249,10 @@ impl<'t> Parser<'t> {
         if next == *token { Ok(()) } else { Err(mark.error(format!("did not find expected {what}"))) }
     }
 
-    fn block_sequence(&mut self, indented: bool, depth: usize) -> Result<Content, Error> {
+    fn parse_block_sequence(&mut self, indented: bool, depth: usize) -> Result<Content, Error> {
         let mut items = Vec::new();
         while let Some(mark) = self.tokens.take_if(&Token::Item)? {
-            items.push(self.optional_node(Place::Block, mark, depth)?);
+            items.push(self.parse_optional_node(Context::Block, mark, depth)?);
         }
         if indented {
             self.expect(&Token::BlockEnd, "'-' indicator")?;
@@ -257,29 +260,29 @@ impl<'t> Parser<'t> {
         Ok(Content::Sequence(items.into()))
     }
 
-    fn block_mapping(&mut self, depth: usize) -> Result<Content, Error> {
+    fn parse_block_mapping(&mut self, depth: usize) -> Result<Content, Error> {
         let mut entries = Vec::new();
         while let Some(mark) = self.tokens.take_if(&Token::Key)? {
-            entries.push(self.entry(Place::Entry, mark, depth)?);
+            entries.push(self.parse_entry(Context::Entry, mark, depth)?);
         }
         self.expect(&Token::BlockEnd, "key")?;
         Ok(Content::Mapping(entries.into()))
     }
 
-    fn entry(&mut self, place: Place, mark: Mark, depth: usize) -> Result<(Node, Node), Error> {
-        let key = self.optional_node(place, mark, depth)?;
-        Ok((key, self.value(place, mark, depth)?))
+    fn parse_entry(&mut self, place: Context, mark: Mark, depth: usize) -> Result<(Node, Node), Error> {
+        let key = self.parse_optional_node(place, mark, depth)?;
+        Ok((key, self.parse_value(place, mark, depth)?))
     }
 
-    fn value(&mut self, place: Place, key: Mark, depth: usize) -> Result<Node, Error> {
+    fn parse_value(&mut self, place: Context, key: Mark, depth: usize) -> Result<Node, Error> {
         match self.tokens.take_if(&Token::Value)? {
-            Some(colon) => self.optional_node(place, colon, depth),
-            None => Ok(self.absent(key)),
+            Some(colon) => self.parse_optional_node(place, colon, depth),
+            None => Ok(self.empty_node(key)),
         }
     }
 
     /// Whether the flow collection that ends with `bracket` has another element. Takes the comma or the bracket.
-    fn continues(&mut self, bracket: char, is_first: bool) -> Result<bool, Error> {
+    fn has_next_element(&mut self, bracket: char, is_first: bool) -> Result<bool, Error> {
         if !is_first && self.tokens.take_if(&Token::Comma)?.is_none() {
             let what = if bracket == ']' { "',' or ']'" } else { "',' or '}'" };
             return self.expect(&Token::Close(bracket), what).map(|()| false);
@@ -287,30 +290,30 @@ impl<'t> Parser<'t> {
         Ok(self.tokens.take_if(&Token::Close(bracket))?.is_none())
     }
 
-    fn flow_sequence(&mut self, depth: usize) -> Result<Content, Error> {
+    fn parse_flow_sequence(&mut self, depth: usize) -> Result<Content, Error> {
         let mut items = Vec::new();
-        while self.continues(']', items.is_empty())? {
+        while self.has_next_element(']', items.is_empty())? {
             items.push(match self.tokens.take_if(&Token::Key)? {
                 // `[a: 1]` is `[{a: 1}]`.
                 Some(mark) => {
-                    self.reach(depth + 1)?;
+                    self.check_depth(depth + 1)?;
                     self.bytes += size_of::<Value>();
-                    Node::new(Content::Mapping([self.entry(Place::Flow, mark, depth + 1)?].into()), mark)
+                    Node::new(Content::Mapping([self.parse_entry(Context::Flow, mark, depth + 1)?].into()), mark)
                 }
-                None => self.node(Place::Flow, depth)?,
+                None => self.parse_node(Context::Flow, depth)?,
             });
         }
         Ok(Content::Sequence(items.into()))
     }
 
-    fn flow_mapping(&mut self, depth: usize) -> Result<Content, Error> {
+    fn parse_flow_mapping(&mut self, depth: usize) -> Result<Content, Error> {
         let mut entries = Vec::new();
-        while self.continues('}', entries.is_empty())? {
+        while self.has_next_element('}', entries.is_empty())? {
             // JSON's keys may be long, or in another line than their colon. Those have no token `Key`.
             self.tokens.take_if(&Token::Key)?;
             let mark = self.tokens.peek()?.1;
-            let key = self.node(Place::Flow, depth)?;
-            entries.push((key, self.value(Place::Flow, mark, depth)?));
+            let key = self.parse_node(Context::Flow, depth)?;
+            entries.push((key, self.parse_value(Context::Flow, mark, depth)?));
         }
         Ok(Content::Mapping(entries.into()))
     }

@@ -9,12 +9,12 @@ const WIDTH: usize = 80;
 /// A longer key is written after `? `, because parsers look only a limited distance ahead for the colon.
 const SIMPLE_KEY_BYTES_MAX: usize = 128;
 
-pub(super) fn document(value: &Value, out: &mut String) {
+pub(super) fn write_document(value: &Value, out: &mut String) {
     match value {
-        Value::Map(m) if !m.is_empty() => map(m, 0, out),
-        Value::List(l) if !l.is_empty() => list(l, 0, out),
+        Value::Map(m) if !m.is_empty() => write_map(m, 0, out),
+        Value::List(l) if !l.is_empty() => write_list(l, 0, out),
         other => {
-            scalar(other, 2, out);
+            write_scalar(other, 2, out);
             out.push('\n');
         }
     }
@@ -26,77 +26,77 @@ fn pad(out: &mut String, n: usize) {
 
 /// Writes entries at a column. The cursor is already there (after `- `), or at the start of the line, which is then
 /// padded.
-fn map(m: &crate::Map, column: usize, out: &mut String) {
+fn write_map(m: &crate::Map, column: usize, out: &mut String) {
     let mut entries: Vec<_> = m.iter().collect();
-    merge_sort(&mut entries, &|a, b| natural(a.0, b.0));
+    merge_sort(&mut entries, &|a, b| compare_keys(a.0, b.0));
     for (i, (key, value)) in entries.into_iter().enumerate() {
         if i > 0 || out.is_empty() || out.ends_with('\n') {
             pad(out, column);
         }
         if key.len() > SIMPLE_KEY_BYTES_MAX {
             out.push_str("? ");
-            text(key, column + 2, false, out);
+            write_string(key, column + 2, false, out);
             out.push('\n');
             pad(out, column);
             out.push_str(": ");
-            after_indicator(value, column + 2, out);
+            write_after_indicator(value, column + 2, out);
             continue;
         }
-        text(key, column, true, out);
+        write_string(key, column, true, out);
         out.push(':');
         match value {
             Value::Map(inner) if !inner.is_empty() => {
                 out.push('\n');
-                map(inner, column + 2, out);
+                write_map(inner, column + 2, out);
             }
             // Lists start at their key's column.
             Value::List(items) if !items.is_empty() => {
                 out.push('\n');
-                list(items, column, out);
+                write_list(items, column, out);
             }
             other => {
                 out.push(' ');
-                scalar(other, column + 2, out);
+                write_scalar(other, column + 2, out);
                 out.push('\n');
             }
         }
     }
 }
 
-fn list(items: &[Value], column: usize, out: &mut String) {
+fn write_list(items: &[Value], column: usize, out: &mut String) {
     for (i, item) in items.iter().enumerate() {
         if i > 0 || out.is_empty() || out.ends_with('\n') {
             pad(out, column);
         }
         out.push_str("- ");
-        after_indicator(item, column + 2, out);
+        write_after_indicator(item, column + 2, out);
     }
 }
 
 /// Writes a value that begins in the current line, at `column`.
-fn after_indicator(value: &Value, column: usize, out: &mut String) {
+fn write_after_indicator(value: &Value, column: usize, out: &mut String) {
     match value {
-        Value::Map(inner) if !inner.is_empty() => map(inner, column, out),
-        Value::List(inner) if !inner.is_empty() => list(inner, column, out),
+        Value::Map(inner) if !inner.is_empty() => write_map(inner, column, out),
+        Value::List(inner) if !inner.is_empty() => write_list(inner, column, out),
         other => {
-            scalar(other, column, out);
+            write_scalar(other, column, out);
             out.push('\n');
         }
     }
 }
 
-fn scalar(value: &Value, indent: usize, out: &mut String) {
+fn write_scalar(value: &Value, indent: usize, out: &mut String) {
     match value {
-        Value::Str(s) => text(s, indent, false, out),
+        Value::Str(s) => write_string(s, indent, false, out),
         Value::Map(_) => out.push_str("{}"),
         Value::List(_) => out.push_str("[]"),
-        Value::Float(f) => out.push_str(&float(*f)),
+        Value::Float(f) => out.push_str(&format_float(*f)),
         other => out.push_str(&other.to_string()),
     }
 }
 
 /// strconv.FormatFloat(f, 'g', -1, 64).
-fn float(f: f64) -> String {
+fn format_float(f: f64) -> String {
     let shown = format!("{f:e}");
     let Some((mantissa, exponent)) = shown.split_once('e') else { return shown };
     match exponent.parse::<i32>() {
@@ -124,7 +124,7 @@ fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
 }
 
 /// go-yaml's order of keys: letters after digits and signs, and runs of digits by their number.
-fn natural(a: &str, b: &str) -> Ordering {
+fn compare_keys(a: &str, b: &str) -> Ordering {
     let (ar, br): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     for i in 0..ar.len().min(br.len()) {
         if ar[i] == br[i] {
@@ -160,7 +160,7 @@ fn natural(a: &str, b: &str) -> Ordering {
 }
 
 /// go-yaml's `[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?`: texts that older parsers read as numbers.
-fn base60(s: &str) -> bool {
+fn is_base60(s: &str) -> bool {
     let s = s.strip_prefix(['+', '-']).unwrap_or(s);
     let mut parts = s.split(':');
     let first = parts.next().unwrap_or("");
@@ -178,7 +178,7 @@ fn base60(s: &str) -> bool {
 }
 
 /// A date, which go-yaml writes in quotes.
-fn timestamp(s: &str) -> bool {
+fn is_timestamp(s: &str) -> bool {
     let b = s.as_bytes();
     if b.len() < 8 || !b[..4].iter().all(u8::is_ascii_digit) || b[4] != b'-' {
         return false;
@@ -203,12 +203,12 @@ fn timestamp(s: &str) -> bool {
 }
 
 /// The characters that go-yaml's emitter considers printable: only the basic plane, no tab.
-fn printable(c: char) -> bool {
+fn is_printable(c: char) -> bool {
     matches!(c, ' '..='~' | '\u{a0}'..='\u{2027}' | '\u{202a}'..='\u{d7ff}' | '\u{e000}'..='\u{fefe}' | '\u{ff00}'..='\u{fffd}')
 }
 
 /// The allowed styles of a text (plain, single quoted, literal): the emitter's analysis for block context.
-fn analyse(s: &str) -> (bool, bool, bool) {
+fn allowed_styles(s: &str) -> (bool, bool, bool) {
     let chars: Vec<char> = s.chars().collect();
     let mut plain = !(s.is_empty() || s.starts_with("---") || s.starts_with("..."));
     let (mut single, mut literal) = (true, true);
@@ -233,7 +233,7 @@ fn analyse(s: &str) -> (bool, bool, bool) {
             // either.
             single &= !(i > 0 && chars[i - 1] == ' ') && chars.get(i + 1) != Some(&' ');
             literal &= !(i > 0 && chars[i - 1] == ' ');
-        } else if !printable(c) {
+        } else if !is_printable(c) {
             (plain, single, literal) = (false, false, false);
         }
         after_blank = matches!(c, ' ' | '\t' | '\n' | '\r');
@@ -247,21 +247,21 @@ fn analyse(s: &str) -> (bool, bool, bool) {
     (plain, single, literal)
 }
 
-fn text(s: &str, indent: usize, key: bool, out: &mut String) {
-    let (plain, single, literal) = analyse(s);
-    let known = !matches!(resolve(s), Ok(Value::Str(_))) || s == "<<" || base60(s) || timestamp(s);
+fn write_string(s: &str, indent: usize, key: bool, out: &mut String) {
+    let (plain, single, literal) = allowed_styles(s);
+    let known = !matches!(resolve(s), Ok(Value::Str(_))) || s == "<<" || is_base60(s) || is_timestamp(s);
     if s.contains('\n') {
-        if literal && !key { literal_block(s, indent, out) } else { double(s, indent, key, out) }
+        if literal && !key { write_literal_block(s, indent, out) } else { write_double_quoted(s, indent, key, out) }
     } else if known {
-        double(s, indent, key, out);
+        write_double_quoted(s, indent, key, out);
     } else if plain {
-        folded(s, indent, key, false, out);
+        write_folded(s, indent, key, false, out);
     } else if single {
         out.push('\'');
-        folded(&s.replace('\'', "''"), indent, key, true, out);
+        write_folded(&s.replace('\'', "''"), indent, key, true, out);
         out.push('\'');
     } else {
-        double(s, indent, key, out);
+        write_double_quoted(s, indent, key, out);
     }
 }
 
@@ -270,7 +270,7 @@ fn column(out: &str) -> usize {
 }
 
 /// Writes a text of one line, and breaks it at single blanks when the line is full.
-fn folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut String) {
+fn write_folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut String) {
     let mut at = column(out);
     let mut last = '\n';
     let mut chars = s.char_indices().peekable();
@@ -289,7 +289,7 @@ fn folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut String) {
     }
 }
 
-fn literal_block(s: &str, indent: usize, out: &mut String) {
+fn write_literal_block(s: &str, indent: usize, out: &mut String) {
     out.push('|');
     if s.starts_with([' ', '\n']) {
         out.push('2');
@@ -308,7 +308,7 @@ fn literal_block(s: &str, indent: usize, out: &mut String) {
     }
 }
 
-fn double(s: &str, indent: usize, key: bool, out: &mut String) {
+fn write_double_quoted(s: &str, indent: usize, key: bool, out: &mut String) {
     out.push('"');
     let mut at = column(out);
     let chars: Vec<char> = s.chars().collect();
@@ -340,7 +340,7 @@ fn double(s: &str, indent: usize, key: bool, out: &mut String) {
                 blank = true;
                 continue;
             }
-            c if printable(c) => out.push(c),
+            c if is_printable(c) => out.push(c),
             c if (c as u32) < 0x100 => out.push_str(&format!("\\x{:02X}", c as u32)),
             c if (c as u32) < 0x10000 => out.push_str(&format!("\\u{:04X}", c as u32)),
             c => out.push_str(&format!("\\U{:08X}", c as u32)),

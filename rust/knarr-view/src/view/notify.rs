@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::subscription::{Mapping, Subscription, SubscriptionId};
-use super::{Touched, View};
+use super::{OwnershipChanges, View};
 use crate::Error;
 use crate::path::OWNERS;
 use crate::record::Record;
@@ -14,26 +14,26 @@ impl View {
     // ---- ownership ----
 
     /// Starts recording changes of `slots` for the garbage collector. All existing objects count as changed.
-    pub(crate) fn touch(&mut self, slots: [usize; 3]) {
+    pub(crate) fn track_ownership(&mut self, slots: [usize; 3]) {
         let objects = self.slab.iter().flatten().map(|record| record.uid.clone()).collect();
-        self.touched = Some((slots, Touched { objects, left: BTreeSet::new() }));
+        self.ownership_changes = Some((slots, OwnershipChanges { objects, former_owners: BTreeSet::new() }));
     }
 
-    pub(crate) fn take_touched(&mut self) -> Touched {
-        self.touched.as_mut().map(|(_, touched)| std::mem::take(touched)).unwrap_or_default()
+    pub(crate) fn take_ownership_changes(&mut self) -> OwnershipChanges {
+        self.ownership_changes.as_mut().map(|(_, touched)| std::mem::take(touched)).unwrap_or_default()
     }
 
-    pub(crate) fn leave_untouched(&mut self) {
-        self.touched = None;
+    pub(crate) fn stop_tracking_ownership(&mut self) {
+        self.ownership_changes = None;
     }
 
-    pub(super) fn touch_changed(&mut self, old: &Record, new: &Record) {
-        let Some((slots, touched)) = &mut self.touched else { return };
+    pub(super) fn record_ownership_change(&mut self, old: &Record, new: &Record) {
+        let Some((slots, touched)) = &mut self.ownership_changes else { return };
         if slots.iter().any(|&slot| old.slots[slot] != new.slots[slot]) {
             touched.objects.insert(new.uid.clone());
         }
         if old.slots[OWNERS] != new.slots[OWNERS] {
-            touched.left.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
+            touched.former_owners.extend(self.pool.owners(old.slots[OWNERS]).iter().map(|owner| owner.uid.clone()));
         }
     }
 
@@ -54,7 +54,7 @@ impl View {
         let records: Vec<u32> = (0..self.slab.len() as u32).collect();
         for id in records {
             if let Some(record) = self.slab[id as usize].take() {
-                self.tell(&record, &[at]);
+                self.notify(&record, &[at]);
                 self.slab[id as usize] = Some(record);
             }
         }
@@ -85,7 +85,7 @@ impl View {
         }
     }
 
-    pub(super) fn tell(&mut self, record: &Record, told: &[usize]) {
+    pub(super) fn notify(&mut self, record: &Record, told: &[usize]) {
         for &at in told {
             if self.subscriptions[at].ended {
                 continue;
@@ -128,7 +128,7 @@ impl View {
                 let labels = self.labels(record);
                 let selects = |found: &&Record| {
                     let text = other.pool.text(found.slots[*slot]);
-                    let selector = if *map { Selector::of_map(text) } else { Selector::of_label_selector(text) };
+                    let selector = if *map { Selector::from_map(text) } else { Selector::from_label_selector(text) };
                     selector.matches(labels)
                 };
                 let found = other.in_namespace(&namespace).filter(selects);

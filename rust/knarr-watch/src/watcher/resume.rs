@@ -61,7 +61,7 @@ impl Watcher {
             }
             drop(state);
             if history.is_none() && !std::mem::replace(&mut recalled, true) {
-                resource.recall(&self.shared, from);
+                resource.load_history(&self.shared, from);
                 continue;
             }
             if narrow && self.shared.seen().0.saturating_sub(from.0) > NARROW_HISTORY_MAX {

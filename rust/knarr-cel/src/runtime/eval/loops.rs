@@ -1,15 +1,15 @@
 //! Evaluates comprehensions: `all`, `exists`, `map` and the other macros that loop.
 
-use super::{LIST, Run, truth};
+use super::{Evaluator, LIST_COST, to_bool};
 use crate::compiler::plan::{Loop, LoopKind, Op};
 use crate::library::lists;
-use crate::runtime::val::{Fault, OwnMap, Result, Val, fault, no_overload};
+use crate::runtime::val::{EvalError, OwnedMap, Result, Val, eval_error, no_overload};
 
-impl<'a> Run<'a, '_> {
+impl<'a> Evaluator<'a, '_> {
     pub(super) fn run_loop(&mut self, part: &'a Loop) -> Result<Val<'a>> {
         let range = self.eval(&part.range)?;
         let outside = self.variables.len();
-        let mut found = Collected::default();
+        let mut found = Accumulator::default();
         let mut left = range.size().unwrap_or(0);
         let mut step = |run: &mut Self, first: Val<'a>, second: Option<Val<'a>>| {
             left = left.saturating_sub(1);
@@ -19,7 +19,7 @@ impl<'a> Run<'a, '_> {
             run.variables.truncate(outside);
             // The condition is tested once more, if there is another element.
             if done? && left > 0 {
-                run.pay(part.kind.condition())?;
+                run.charge(part.kind.condition_cost())?;
             }
             Ok(found.decided)
         };
@@ -28,7 +28,7 @@ impl<'a> Run<'a, '_> {
                 for (i, item) in list.iter().enumerate() {
                     let item = item?;
                     let index = Val::Int(i as i64);
-                    let (first, second) = if part.two { (index, Some(item)) } else { (item, None) };
+                    let (first, second) = if part.two_variables { (index, Some(item)) } else { (item, None) };
                     if step(self, first, second)? {
                         break;
                     }
@@ -36,23 +36,23 @@ impl<'a> Run<'a, '_> {
             }
             Val::Map(map) => {
                 for (key, value) in map.iter() {
-                    let value = if part.two { Some(value?) } else { None };
+                    let value = if part.two_variables { Some(value?) } else { None };
                     if step(self, key, value)? {
                         break;
                     }
                 }
             }
-            other => return fault(format!("got '{}', expected iterable type", go_type(other))),
+            other => return eval_error(format!("got '{}', expected iterable type", go_type(other))),
         }
-        self.pay(if part.kind == LoopKind::ExistsOne { 2 } else { 1 })?;
+        self.charge(if part.kind == LoopKind::ExistsOne { 2 } else { 1 })?;
         found.finish(part.kind)
     }
 
     /// Runs one iteration and returns whether it decides the result. Costs follow the macro's expansion (`ast::Fold`),
     /// in which an error is stored in the accumulator and the loop continues.
-    fn step(&mut self, part: &'a Loop, found: &mut Collected<'a>) -> Result<bool> {
+    fn step(&mut self, part: &'a Loop, found: &mut Accumulator<'a>) -> Result<bool> {
         if let Some(filter) = &part.filter {
-            match self.side(filter)?.and_then(truth) {
+            match self.try_eval(filter)?.and_then(to_bool) {
                 Ok(true) => {}
                 Ok(false) => return Ok(false),
                 Err(fault) => {
@@ -61,17 +61,17 @@ impl<'a> Run<'a, '_> {
                 }
             }
         }
-        self.pay(part.kind.condition())?;
-        let value = self.side(&part.body)?;
+        self.charge(part.kind.condition_cost())?;
+        let value = self.try_eval(&part.body)?;
         value.iter().try_for_each(|value| self.memory.count(value))?;
         let outcome = match part.kind {
             LoopKind::All | LoopKind::Exists => {
-                self.pay(1)?;
-                value.and_then(truth).map(|b| found.decided = b == (part.kind == LoopKind::Exists))
+                self.charge(1)?;
+                value.and_then(to_bool).map(|b| found.decided = b == (part.kind == LoopKind::Exists))
             }
-            LoopKind::ExistsOne => match value.and_then(truth) {
+            LoopKind::ExistsOne => match value.and_then(to_bool) {
                 Ok(one) => {
-                    self.pay(if one { 2 } else { 0 })?;
+                    self.charge(if one { 2 } else { 0 })?;
                     found.count += u64::from(one);
                     Ok(())
                 }
@@ -81,16 +81,16 @@ impl<'a> Run<'a, '_> {
                 }
             },
             LoopKind::List => {
-                self.pay(2 + if matches!(part.body, Op::Constant(_)) { 0 } else { LIST })?;
+                self.charge(2 + if matches!(part.body, Op::Constant(_)) { 0 } else { LIST_COST })?;
                 value.map(|value| found.list.push(value))
             }
             LoopKind::Map => {
-                self.pay(3)?;
+                self.charge(3)?;
                 let key = self.variables.iter().rev().nth(1).cloned().unwrap_or(Val::Null);
                 value.and_then(|value| lists::insert(&mut found.map, key, value))
             }
             LoopKind::Entries => {
-                self.pay(2)?;
+                self.charge(2)?;
                 value.and_then(|entries| match entries {
                     Val::Map(entries) => {
                         entries.iter().try_for_each(|(key, value)| lists::insert(&mut found.map, key, value?))
@@ -125,7 +125,7 @@ fn go_type(value: &Val<'_>) -> &'static str {
 
 impl LoopKind {
     /// The cost of testing the loop condition.
-    fn condition(self) -> u64 {
+    fn condition_cost(self) -> u64 {
         match self {
             LoopKind::All => 2,
             LoopKind::Exists => 3,
@@ -136,15 +136,15 @@ impl LoopKind {
 
 /// The partial result of a loop.
 #[derive(Default)]
-struct Collected<'a> {
+struct Accumulator<'a> {
     decided: bool,
-    error: Option<Fault>,
+    error: Option<EvalError>,
     count: u64,
     list: Vec<Val<'a>>,
-    map: OwnMap<'a>,
+    map: OwnedMap<'a>,
 }
 
-impl<'a> Collected<'a> {
+impl<'a> Accumulator<'a> {
     fn finish(self, kind: LoopKind) -> Result<Val<'a>> {
         match (self.decided, self.error) {
             (false, Some(fault)) => Err(fault),

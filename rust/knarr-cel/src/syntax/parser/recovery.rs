@@ -1,36 +1,36 @@
 //! Recovers from syntax errors like ANTLR, which generates Kubernetes' parser: it deletes or inserts one token, or
 //! skips ahead. So the parser mostly reports the same errors with the same messages.
 
-use super::{BEGINNINGS, Parsed, Parser, Stop, begins};
+use super::{Abort, ParseResult, Parser, START_TOKENS, starts_expression};
 use crate::syntax::ast::{Id, Node};
 use crate::syntax::lexer::Kind;
 
 impl Parser<'_> {
     /// The token as it is shown in an error.
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn token_text(&self) -> String {
         let token = self.token();
         if token.kind == Kind::End { "<EOF>".to_owned() } else { self.text(token) }
     }
 
     /// Reports a syntax error at the next token.
-    pub(super) fn syntax(&mut self, message: &str) {
-        if !std::mem::replace(&mut self.lost, true) {
+    pub(super) fn syntax_error(&mut self, message: &str) {
+        if !std::mem::replace(&mut self.recovering, true) {
             let at = self.token().start as u32;
-            self.issue(at, format!("Syntax error: {message}"));
+            self.report(at, format!("Syntax error: {message}"));
         }
     }
 
     /// Reports a missing expression and recovers.
-    pub(super) fn no_expression(&mut self, optional: bool) -> Parsed {
+    pub(super) fn recover_expression(&mut self, optional: bool) -> ParseResult {
         let optional = if optional { "'?', " } else { "" };
-        let expected = format!("{{'[', '{{', '(', '.', '-', '!', {optional}{BEGINNINGS}");
+        let expected = format!("{{'[', '{{', '(', '.', '-', '!', {optional}{START_TOKENS}");
         // Drop this token if the next one starts an expression.
-        let extra = self.peek() != Kind::End && begins(self.peek_after(1));
+        let extra = self.peek() != Kind::End && starts_expression(self.peek_after(1));
         let what = if extra { "extraneous" } else { "mismatched" };
-        self.syntax(&format!("{what} input '{}' expecting {expected}", self.shown()));
+        self.syntax_error(&format!("{what} input '{}' expecting {expected}", self.token_text()));
         if extra {
             self.advance();
-            return self.expr();
+            return self.parse_expr();
         }
         Ok(self.skip())
     }
@@ -40,40 +40,40 @@ impl Parser<'_> {
         let at = self.token().start as u32;
         while !self.may_follow(self.open > 0) {
             self.advance();
-            self.lost = true;
+            self.recovering = true;
         }
-        self.ast.add(at, Node::Wrong)
+        self.ast.add(at, Node::Invalid)
     }
 
     /// Whether the next token may follow an expression. `inside` is set within brackets.
     fn may_follow(&self, inside: bool) -> bool {
         match self.peek() {
             Kind::End => true,
-            Kind::Sign(")" | "]" | "}" | "," | ":") => inside,
-            Kind::Sign(sign) => !matches!(sign, "(" | "{" | "!" | "true" | "false" | "null"),
+            Kind::Symbol(")" | "]" | "}" | "," | ":") => inside,
+            Kind::Symbol(sign) => !matches!(sign, "(" | "{" | "!" | "true" | "false" | "null"),
             _ => false,
         }
     }
 
-    pub(super) fn expect(&mut self, sign: &str) -> Result<u32, Stop> {
+    pub(super) fn expect(&mut self, sign: &str) -> Result<u32, Abort> {
         if let Some(at) = self.take(sign) {
             return Ok(at);
         }
         let at = self.token().start as u32;
         let follows = match sign {
-            ":" => begins(self.peek()),
+            ":" => starts_expression(self.peek()),
             _ if self.peek() == Kind::End => self.open == 1,
             _ => self.may_follow(self.open > 1),
         };
-        if matches!(self.peek_after(1), Kind::Sign(s) if s == sign) {
-            self.syntax(&format!("extraneous input '{}' expecting '{sign}'", self.shown()));
+        if matches!(self.peek_after(1), Kind::Symbol(s) if s == sign) {
+            self.syntax_error(&format!("extraneous input '{}' expecting '{sign}'", self.token_text()));
             self.advance();
             self.advance();
         } else if follows {
-            self.syntax(&format!("missing '{sign}' at '{}'", self.shown()));
+            self.syntax_error(&format!("missing '{sign}' at '{}'", self.token_text()));
         } else {
-            self.syntax(&format!("mismatched input '{}' expecting '{sign}'", self.shown()));
-            return Err(Stop);
+            self.syntax_error(&format!("mismatched input '{}' expecting '{sign}'", self.token_text()));
+            return Err(Abort);
         }
         Ok(at)
     }

@@ -95,7 +95,7 @@ impl<'a> Jwt<'a> {
         }
         let (message, algorithm) = (self.signed.as_bytes(), self.header.str_at(&["alg"]));
         match &key.public {
-            Public::Rsa(components) => {
+            PublicKey::Rsa(components) => {
                 let parameters = match algorithm {
                     "RS256" => &signature::RSA_PKCS1_2048_8192_SHA256,
                     "RS384" => &signature::RSA_PKCS1_2048_8192_SHA384,
@@ -107,7 +107,7 @@ impl<'a> Jwt<'a> {
                 };
                 components.verify(parameters, message, &self.signature).is_ok()
             }
-            Public::Curve(own, point) => *own == algorithm && point.verify(message, &self.signature).is_ok(),
+            PublicKey::Curve(own, point) => *own == algorithm && point.verify(message, &self.signature).is_ok(),
         }
     }
 }
@@ -123,10 +123,10 @@ pub fn strings(claim: &Value) -> Option<Vec<String>> {
 
 pub struct Key {
     id: String,
-    public: Public,
+    public: PublicKey,
 }
 
-enum Public {
+enum PublicKey {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     /// An elliptic-curve key, and the only algorithm for its curve.
     Curve(&'static str, UnparsedPublicKey<Vec<u8>>),
@@ -140,10 +140,10 @@ impl Key {
         let integer = |field: &str| Some(bytes(field)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
         let curve = |name: &'static str, algorithm: &'static signature::EcdsaVerificationAlgorithm| {
             let point = [vec![4], bytes("x")?, bytes("y")?].concat();
-            Some(Public::Curve(name, UnparsedPublicKey::new(algorithm, point)))
+            Some(PublicKey::Curve(name, UnparsedPublicKey::new(algorithm, point)))
         };
         let public = match (jwk.str_at(&["kty"]), jwk.str_at(&["crv"])) {
-            ("RSA", _) => Public::Rsa(RsaPublicKeyComponents { n: integer("n")?, e: integer("e")? }),
+            ("RSA", _) => PublicKey::Rsa(RsaPublicKeyComponents { n: integer("n")?, e: integer("e")? }),
             ("EC", "P-256") => curve("ES256", &signature::ECDSA_P256_SHA256_FIXED)?,
             ("EC", "P-384") => curve("ES384", &signature::ECDSA_P384_SHA384_FIXED)?,
             _ => return None,

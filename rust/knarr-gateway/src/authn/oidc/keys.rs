@@ -22,14 +22,14 @@ use crate::conn::outbound;
 use crate::proxy::locate::Address;
 
 /// A key that the provider has withdrawn works for at most this long.
-const REFRESH: Duration = Duration::from_secs(300);
-const RETRY: Duration = Duration::from_secs(10);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The least time between two fetches. Anybody can cause one, with a token that names an unknown key.
-const PAUSE: Duration = Duration::from_secs(1);
+const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The timeout for the discovery document and the keys together.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for new keys.
-const WAIT: Duration = Duration::from_secs(10);
+const KEY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Requests that wait for one provider. Further ones are rejected at once.
 const WAITING_MAX: usize = 1024;
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub struct Source {
 
 /// The result of the fetches so far.
 #[derive(Default)]
-struct Fetched {
+struct FetchState {
     count: u64,
     keys: Arc<Vec<Key>>,
     /// The error of the last fetch; empty if it succeeded.
@@ -56,7 +56,7 @@ struct Shared {
     requested: Notify,
     /// The number of fetches that have begun.
     started: AtomicU64,
-    fetched: watch::Sender<Fetched>,
+    fetched: watch::Sender<FetchState>,
 }
 
 pub struct KeySet {
@@ -73,7 +73,7 @@ impl Drop for KeySet {
 
 impl KeySet {
     pub fn start(source: Source, runtime: &Handle) -> Self {
-        let fetched = watch::Sender::new(Fetched::default());
+        let fetched = watch::Sender::new(FetchState::default());
         let shared = Arc::new(Shared { source, requested: Notify::new(), started: AtomicU64::new(0), fetched });
         let task = runtime.spawn(shared.clone().keep_current()).abort_handle();
         Self { shared, waiting: Semaphore::new(WAITING_MAX), task }
@@ -94,19 +94,19 @@ impl KeySet {
         let mut fetched = self.shared.fetched.subscribe();
         // A fetch that has begun already may be older than the token's key.
         let stale = self.shared.started.load(Ordering::SeqCst);
-        let _permit = match self.fits(jwt) {
+        let _permit = match self.has_key_for(jwt) {
             true => return Ok(()),
             false => self.waiting.try_acquire().map_err(|_| "too many requests wait for the provider's keys")?,
         };
         self.shared.requested.notify_one();
-        let waited = timeout(WAIT, async {
+        let waited = timeout(KEY_WAIT_MAX, async {
             loop {
                 let _ = fetched.changed().await; // cannot fail: `self` holds the sender
                 let (count, error) = {
                     let last = fetched.borrow_and_update();
                     (last.count, last.error.clone())
                 };
-                match self.fits(jwt) {
+                match self.has_key_for(jwt) {
                     true => return Ok(()),
                     false if count <= stale => {}
                     false if error.is_empty() => return Err("failed to verify signature".to_owned()),
@@ -117,7 +117,7 @@ impl KeySet {
         waited.await.unwrap_or_else(|_| Err("fetching keys: the provider does not respond".to_owned()))
     }
 
-    fn fits(&self, jwt: &Jwt<'_>) -> bool {
+    fn has_key_for(&self, jwt: &Jwt<'_>) -> bool {
         let keys = self.shared.fetched.borrow().keys.clone();
         keys.iter().any(|key| jwt.is_signed_by(key))
     }
@@ -129,7 +129,7 @@ impl Shared {
             self.started.fetch_add(1, Ordering::SeqCst);
             let result = timeout(FETCH_TIMEOUT, self.source.keys()).await;
             let result = result.unwrap_or_else(|_| Err(format!("no response in {} s", FETCH_TIMEOUT.as_secs())));
-            let interval = if result.is_ok() { REFRESH } else { RETRY };
+            let interval = if result.is_ok() { REFRESH_INTERVAL } else { RETRY_INTERVAL };
             if let Some(error) = result.as_ref().err().filter(|error| self.fetched.borrow().error != **error) {
                 tracing::warn!(issuer = %self.source.issuer, %error, "the keys of an OIDC provider could not be fetched");
             }
@@ -140,7 +140,7 @@ impl Shared {
                     Err(error) => fetched.error = error,
                 }
             });
-            sleep(PAUSE).await;
+            sleep(FETCH_INTERVAL_MIN).await;
             let _ = timeout(interval, self.requested.notified()).await; // either is a reason to fetch
         }
     }
@@ -171,10 +171,10 @@ impl Source {
     }
 
     async fn document(&self, url: &str) -> Result<Value, String> {
-        self.follow(url.to_owned()).await.map_err(|why| format!("GET {url:?}: {why}"))
+        self.follow_redirects(url.to_owned()).await.map_err(|why| format!("GET {url:?}: {why}"))
     }
 
-    async fn follow(&self, mut url: String) -> Result<Value, String> {
+    async fn follow_redirects(&self, mut url: String) -> Result<Value, String> {
         for _ in 0..=REDIRECTS_MAX {
             let (host, response) = self.get(&url).await?;
             let location = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
@@ -193,7 +193,7 @@ impl Source {
 
     /// The URL's host with its port, and the response.
     async fn get(&self, url: &str) -> Result<(String, Response<Incoming>), String> {
-        let url = knarr_cel::url::reference(url)?;
+        let url = knarr_cel::url::parse_reference(url)?;
         if url.scheme != "https" {
             return Err("the URL's scheme must be https".to_owned());
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use knarr_base::User;
 use knarr_cel::escape::escape;
-use knarr_cel::schema::{DYNAMIC, Decl, Merge, Property};
+use knarr_cel::schema::{DYNAMIC, Decl, ListType, Property};
 use knarr_cel::{Expression, Type, Val, Variable};
 use knarr_value::{Map, Value, value};
 
@@ -22,16 +22,16 @@ struct Cel {
 }
 
 /// Where a part of the user comes from.
-enum Part {
+enum AttributeSource {
     Nothing,
     Claim { name: String, prefix: String },
     Computed(Cel),
 }
 
 pub struct Mapping {
-    username: Part,
-    groups: Part,
-    uid: Part,
+    username: AttributeSource,
+    groups: AttributeSource,
+    uid: AttributeSource,
     extra: Vec<(String, Cel)>,
     /// Claims, and the values that they must have.
     required: Vec<(String, String)>,
@@ -46,7 +46,7 @@ fn claims_variable() -> Variable {
 
 fn user_variable() -> Variable {
     let text = Arc::new(Decl::string("", None, None));
-    let texts = Arc::new(Decl::list(text.clone(), None, Merge::Atomic));
+    let texts = Arc::new(Decl::list(text.clone(), None, ListType::Atomic));
     let extra = Arc::new(Decl::map(texts.clone(), None));
     let fields = [("username", text.clone()), ("uid", text), ("groups", texts), ("extra", extra)];
     let decl = Decl::object(fields.map(|(name, decl)| Property { name, decl, always: true }));
@@ -78,7 +78,7 @@ impl Cel {
 
     /// convert: None if the result has the wrong type; `expected` names the right one.
     fn evaluate<T>(&self, input: &Value, expected: &str, convert: impl Fn(&Val<'_>) -> Option<T>) -> Result<T, String> {
-        let input = as_cel_sees_it(input, self.source.contains("__"));
+        let input = to_cel_input(input, self.source.contains("__"));
         let outcome = self.expression.evaluate(vec![Val::dynamic(&input)], COST_MAX);
         let result = outcome.value.map_err(|why| format!("expression '{}' resulted in error: {why}", self.source))?;
         convert(&result).ok_or_else(|| format!("expression '{}' must return {expected}", self.source))
@@ -105,12 +105,12 @@ fn text(value: &Val<'_>) -> Option<String> {
 }
 
 /// All numbers are doubles. escaped: the key `a.b` can also be selected as `a__dot__b`.
-fn as_cel_sees_it(value: &Value, escaped: bool) -> Value {
+fn to_cel_input(value: &Value, escaped: bool) -> Value {
     match value {
         Value::Int(number) => Value::Float(*number as f64),
-        Value::List(items) => Value::List(items.iter().map(|item| as_cel_sees_it(item, escaped)).collect()),
+        Value::List(items) => Value::List(items.iter().map(|item| to_cel_input(item, escaped)).collect()),
         Value::Map(map) => {
-            let mut seen: Map = map.iter().map(|(key, item)| (key.clone(), as_cel_sees_it(item, escaped))).collect();
+            let mut seen: Map = map.iter().map(|(key, item)| (key.clone(), to_cel_input(item, escaped))).collect();
             for key in map.keys().filter(|_| escaped) {
                 if let Some(alias) = escape(key).filter(|alias| alias != key) {
                     seen.insert(alias, seen.get(key).cloned());
@@ -136,7 +136,7 @@ fn string_claim<'v>(claims: &'v Value, name: &str) -> Result<&'v str, String> {
     claim.as_str().ok_or_else(|| format!("claim {name:?} is not a string"))
 }
 
-impl Part {
+impl AttributeSource {
     fn compile(entry: &Value, part: &str) -> Result<Self, String> {
         let text = |field: &str| entry.str_at(&["claimMappings", part, field]);
         Ok(match (text("claim"), text("expression")) {
@@ -189,9 +189,9 @@ impl Mapping {
             Some((claim.to_owned(), rule.str_at(&["requiredValue"]).to_owned()))
         });
         Ok(Self {
-            username: Part::compile(entry, "username")?,
-            groups: Part::compile(entry, "groups")?,
-            uid: Part::compile(entry, "uid")?,
+            username: AttributeSource::compile(entry, "username")?,
+            groups: AttributeSource::compile(entry, "groups")?,
+            uid: AttributeSource::compile(entry, "uid")?,
             extra,
             required: required.collect(),
             claim_rules: Cel::rules(entry, "claimValidationRules", claims_variable)?,
@@ -201,7 +201,7 @@ impl Mapping {
 
     /// Errors: why the token is rejected.
     pub fn user(&self, claims: &Value) -> Result<User, String> {
-        let mut user = self.mapped(claims)?;
+        let mut user = self.map_claims(claims)?;
         for (name, required) in &self.required {
             if string_claim(claims, name)? != required {
                 return Err(format!("required claim {name:?} does not have the value {required:?}"));
@@ -224,12 +224,12 @@ impl Mapping {
         Ok(user)
     }
 
-    fn mapped(&self, claims: &Value) -> Result<User, String> {
+    fn map_claims(&self, claims: &Value) -> Result<User, String> {
         let name = self.username.string(claims).map_err(|why| format!("username: {why}"))?;
         if name.is_empty() {
             return Err("the username is empty".to_owned());
         }
-        if matches!(&self.username, Part::Claim { name, .. } if name == "email")
+        if matches!(&self.username, AttributeSource::Claim { name, .. } if name == "email")
             && claims.get("email_verified").is_some_and(|verified| verified.as_bool() != Some(true))
         {
             return Err("email not verified".to_owned());

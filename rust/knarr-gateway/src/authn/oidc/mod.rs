@@ -54,7 +54,7 @@ impl Configuration {
         let mut issuers = Vec::new();
         for (index, entry) in items(&file, &["jwt"]).iter().enumerate() {
             let text = |field: &str| entry.str_at(&["issuer", field]);
-            let tls = tls::trusting(text("certificateAuthority").as_bytes())
+            let tls = tls::config_with_ca(text("certificateAuthority").as_bytes())
                 .map_err(|error| format!("jwt[{index}].issuer.certificateAuthority: {error}"))?;
             let audiences = items(entry, &["issuer", "audiences"]).iter().filter_map(Value::as_str).map(str::to_owned);
             let mapping = Mapping::compile(entry).map_err(|why| format!("jwt[{index}].{why}"))?;

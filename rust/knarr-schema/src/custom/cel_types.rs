@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use knarr_cel::schema::{Decl, Merge, Property};
+use knarr_cel::schema::{Decl, ListType, Property};
 use knarr_value::{Map, Value, value};
 
 /// Translates a schema. `object` is set if it describes a whole resource, with a kind and metadata.
@@ -20,34 +20,34 @@ pub fn decl(schema: &Value, object: bool) -> Arc<Decl> {
             Decl::string(schema.str_at(&["format"]), limit("maxLength"), values.map(|s| s.len() as u64).max())
         }
         "array" => match schema.get("items") {
-            Some(items) => Decl::list(part(items), limit("maxItems"), merge(schema)),
+            Some(items) => Decl::list(child_decl(items), limit("maxItems"), list_type(schema)),
             None => Decl::unknown(),
         },
         "object" => match schema.get("additionalProperties").filter(|inner| inner.as_map().is_some()) {
-            Some(values) => Decl::map(part(values), limit("maxProperties")),
-            None => fields(schema, object),
+            Some(values) => Decl::map(child_decl(values), limit("maxProperties")),
+            None => object_decl(schema, object),
         },
         _ => Decl::unknown(),
     };
     Arc::new(declared.nullable(flag("nullable")))
 }
 
-fn part(schema: &Value) -> Arc<Decl> {
+fn child_decl(schema: &Value) -> Arc<Decl> {
     decl(schema, schema.get("x-kubernetes-embedded-resource") == Some(&Value::Bool(true)))
 }
 
-fn merge(schema: &Value) -> Merge {
+fn list_type(schema: &Value) -> ListType {
     match schema.str_at(&["x-kubernetes-list-type"]) {
-        "set" => Merge::Set,
+        "set" => ListType::Set,
         "map" => {
             let keys = list(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
-            Merge::Keys(keys.map(Into::into).collect())
+            ListType::Keys(keys.map(Into::into).collect())
         }
-        _ => Merge::Atomic,
+        _ => ListType::Atomic,
     }
 }
 
-fn fields(schema: &Value, object: bool) -> Decl {
+fn object_decl(schema: &Value, object: bool) -> Decl {
     let none = Map::new();
     let mut properties = schema.get("properties").and_then(Value::as_map).unwrap_or(&none).clone();
     if object {
@@ -56,7 +56,7 @@ fn fields(schema: &Value, object: bool) -> Decl {
     let required: BTreeSet<&str> = list(schema, "required").iter().filter_map(Value::as_str).collect();
     Decl::object(properties.iter().map(|(name, inner)| Property {
         name,
-        decl: part(inner),
+        decl: child_decl(inner),
         always: required.contains(name.as_str()) && inner.get("default").is_none_or(Value::is_null),
     }))
 }

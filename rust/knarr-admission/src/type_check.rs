@@ -5,7 +5,7 @@
 
 use knarr_cel::Error;
 use knarr_cel::admission::Environment;
-use knarr_schema::custom::declared::decl;
+use knarr_schema::custom::cel_types::decl;
 use knarr_value::Value;
 
 /// Returns the path and message of each invalid expression. `kinds` pairs names such as `apps/v1, Kind=Deployment` with
@@ -17,7 +17,7 @@ pub fn check(policy: &Value, kinds: &[(String, Value)], params: Option<&Value>) 
         .iter()
         .map(|(name, schema)| {
             let params = params.map(|schema| typed(schema, "params"));
-            let mut environment = Environment::typed(typed(schema, "object"), params).with_variables();
+            let mut environment = Environment::with_types(typed(schema, "object"), params).with_variables();
             for variable in list("variables") {
                 let compiled = environment.compile(variable.str_at(&["expression"]), &[]);
                 environment.add_variable(variable.str_at(&["name"]), compiled.as_ref().ok());

@@ -8,22 +8,28 @@ use knarr_value::Value;
 
 use crate::attributes::{Access, Cluster, Kind};
 use crate::matching::GROUP;
-use crate::policy::kind_of;
+use crate::policy::parse_param_kind;
 use crate::variables::NULL;
 
 /// Returns an error if the user may not read the parameters of a policy or binding.
-pub fn refused(kind: &str, new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
+pub fn check_param_access(
+    kind: &str,
+    new: &Value,
+    old: Option<&Value>,
+    user: &User,
+    cluster: &dyn Cluster,
+) -> Option<FieldError> {
     if user.groups.iter().any(|group| group == "system:masters") {
         return None;
     }
     match kind {
-        "ValidatingAdmissionPolicy" => of_policy(new, old, user, cluster),
-        "ValidatingAdmissionPolicyBinding" => of_binding(new, user, cluster),
+        "ValidatingAdmissionPolicy" => check_policy(new, old, user, cluster),
+        "ValidatingAdmissionPolicyBinding" => check_binding(new, user, cluster),
         _ => None,
     }
 }
 
-fn part<'v>(of: &'v Value, field: &str) -> Option<&'v Value> {
+fn spec_field<'v>(of: &'v Value, field: &str) -> Option<&'v Value> {
     of.path(&["spec", field]).filter(|part| !part.is_null())
 }
 
@@ -32,12 +38,12 @@ fn resource(kind: &Kind, cluster: &dyn Cluster) -> (String, Option<String>) {
     (kind.group.to_string(), cluster.resource_of(kind).map(|(resource, _)| resource.plural.to_string()))
 }
 
-fn of_policy(new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
-    let wanted = part(new, "paramKind")?;
-    if old.and_then(|old| part(old, "paramKind")) == Some(wanted) {
+fn check_policy(new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
+    let wanted = spec_field(new, "paramKind")?;
+    if old.and_then(|old| spec_field(old, "paramKind")) == Some(wanted) {
         return None;
     }
-    let (group, plural) = resource(&kind_of(wanted), cluster);
+    let (group, plural) = resource(&parse_param_kind(wanted), cluster);
     let plural = plural.as_deref().unwrap_or("*");
     let access =
         Access { verb: "get", group: &group, resource: plural, namespace: "*", name: "*", ..Access::default() };
@@ -47,17 +53,17 @@ fn of_policy(new: &Value, old: Option<&Value>, user: &User, cluster: &dyn Cluste
     let (kind, version) = (wanted.str_at(&["kind"]), wanted.str_at(&["apiVersion"]));
     let why = format!(
         "user {} must have \"get\" permission on all objects of the referenced paramKind (kind={kind}, apiVersion={version})",
-        shown(user)
+        format_user(user)
     );
     Some(FieldError::forbidden("spec.paramKind", why))
 }
 
-fn of_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
-    let wanted = part(new, "paramRef")?;
+fn check_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<FieldError> {
+    let wanted = spec_field(new, "paramRef")?;
     let name = new.str_at(&["spec", "policyName"]);
     let policy = cluster.read(GROUP, "validatingadmissionpolicies", "", name);
-    let kind = policy.as_deref().and_then(|policy| part(policy, "paramKind"));
-    let (group, plural) = kind.map_or(("*".to_owned(), None), |kind| resource(&kind_of(kind), cluster));
+    let kind = policy.as_deref().and_then(|policy| spec_field(policy, "paramKind"));
+    let (group, plural) = kind.map_or(("*".to_owned(), None), |kind| resource(&parse_param_kind(kind), cluster));
     let object = wanted.str_at(&["name"]);
     let verb = if object.is_empty() { "list" } else { "get" };
     let access = Access {
@@ -71,7 +77,7 @@ fn of_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<FieldEr
     if cluster.authorize(user, &access).allowed {
         return None;
     }
-    let user = shown(user);
+    let user = format_user(user);
     let all = format!(
         "to determine minimum required permissions and user {user} does not have \"{verb}\" permission for all groups, versions \
          and resources"
@@ -92,7 +98,7 @@ fn of_binding(new: &Value, user: &User, cluster: &dyn Cluster) -> Option<FieldEr
 }
 
 /// A user as Go prints the struct.
-fn shown(user: &User) -> String {
+fn format_user(user: &User) -> String {
     let extra: Vec<String> = user.extra.iter().map(|(key, values)| format!("{key}:[{}]", values.join(" "))).collect();
     format!("&{{{} {} [{}] map[{}]}}", user.name, user.uid, user.groups.join(" "), extra.join(" "))
 }
@@ -100,20 +106,20 @@ fn shown(user: &User) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{Fixed, json};
+    use crate::testing::{FakeCluster, json};
 
     fn anna() -> User {
         User { name: "anna".to_owned(), groups: vec!["system:authenticated".to_owned()], ..User::default() }
     }
 
-    fn said(kind: &str, new: &str, cluster: &Fixed) -> Option<String> {
-        refused(kind, &json(new), None, &anna(), cluster).map(|error| error.to_string())
+    fn said(kind: &str, new: &str, cluster: &FakeCluster) -> Option<String> {
+        check_param_access(kind, &json(new), None, &anna(), cluster).map(|error| error.to_string())
     }
 
     #[test]
     fn a_binding_needs_permission_for_its_parameters() {
         // The cluster of the tests allows `get`, but not `list`.
-        let cluster = Fixed::with(
+        let cluster = FakeCluster::with(
             GROUP,
             "validatingadmissionpolicies",
             "",
@@ -137,6 +143,9 @@ mod tests {
     fn administrators_may_refer_to_anything() {
         let root = User { groups: vec!["system:masters".to_owned()], ..User::default() };
         let binding = json(r#"{"spec":{"policyName":"p","paramRef":{"selector":{}}}}"#);
-        assert_eq!(refused("ValidatingAdmissionPolicyBinding", &binding, None, &root, &Fixed::default()), None);
+        assert_eq!(
+            check_param_access("ValidatingAdmissionPolicyBinding", &binding, None, &root, &FakeCluster::default()),
+            None
+        );
     }
 }
