@@ -13,7 +13,7 @@
 //! kube-scheduler 1.34, `backend/queue`.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use knarr_base::Instant;
@@ -61,8 +61,9 @@ struct Waiting {
 pub struct Queue {
     waiting: HashMap<Key, Waiting>,
     active: BTreeMap<Position, Key>,
-    backing_off: BTreeSet<(Instant, Key)>,
-    parked: BTreeSet<(Instant, Key)>,
+    /// These two are ordered by time and sequence number.
+    backing_off: BTreeMap<(Instant, u64), Key>,
+    parked: BTreeMap<(Instant, u64), Key>,
     /// The next ticket of each priority and namespace. A ticket divided by [`ROUND_PODS`] is a round.
     tickets: HashMap<(i64, Str), u64>,
     /// Namespaces take no turns.
@@ -110,8 +111,8 @@ impl Queue {
         let Some(waiting) = self.waiting.remove(key) else { return };
         match waiting.state {
             State::Active(position) => drop(self.active.remove(&position)),
-            State::BackingOff { until } => drop(self.backing_off.remove(&(until, key.clone()))),
-            State::Parked { since } => drop(self.parked.remove(&(since, key.clone()))),
+            State::BackingOff { until } => drop(self.backing_off.remove(&(until, waiting.sequence))),
+            State::Parked { since } => drop(self.parked.remove(&(since, waiting.sequence))),
         }
     }
 
@@ -126,7 +127,7 @@ impl Queue {
         if let Some(waiting) = self.waiting.get_mut(&key) {
             waiting.attempts = waiting.attempts.saturating_add(1);
             waiting.state = State::Parked { since: now };
-            self.parked.insert((now, key.clone()));
+            self.parked.insert((now, waiting.sequence), key.clone());
         }
         Some(key)
     }
@@ -136,11 +137,11 @@ impl Queue {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         match std::mem::replace(&mut waiting.state, State::Parked { since: now }) {
             State::Active(position) => drop(self.active.remove(&position)),
-            State::BackingOff { until } => drop(self.backing_off.remove(&(until, key.clone()))),
-            State::Parked { since } => drop(self.parked.remove(&(since, key.clone()))),
+            State::BackingOff { until } => drop(self.backing_off.remove(&(until, waiting.sequence))),
+            State::Parked { since } => drop(self.parked.remove(&(since, waiting.sequence))),
         }
         waiting.attempts = waiting.attempts.saturating_add(1);
-        self.parked.insert((now, key.clone()));
+        self.parked.insert((now, waiting.sequence), key.clone());
     }
 
     /// No node fits: wait for a change.
@@ -155,7 +156,7 @@ impl Queue {
         self.remove(key);
         self.sequence += 1;
         let state = State::Parked { since: now };
-        self.parked.insert((now, key.clone()));
+        self.parked.insert((now, self.sequence), key.clone());
         let waiting =
             Waiting { uid: uid.clone(), priority, sequence: self.sequence, attempts: 1, failed_at: now, state };
         self.waiting.insert(key.clone(), waiting);
@@ -165,14 +166,14 @@ impl Queue {
     /// Something changed that may allow parked pods to be scheduled: all of them return to the queue when their
     /// back-off is over.
     pub fn release_parked(&mut self) {
-        for (_, key) in std::mem::take(&mut self.parked) {
+        for key in std::mem::take(&mut self.parked).into_values() {
             self.release(&key);
         }
     }
 
     /// The same for some of them.
     pub fn release_where(&mut self, concerns: impl Fn(&Key) -> bool) {
-        let keys: Vec<Key> = self.parked.iter().map(|(_, key)| key).filter(|key| concerns(key)).cloned().collect();
+        let keys: Vec<Key> = self.parked.values().filter(|key| concerns(key)).cloned().collect();
         keys.iter().for_each(|key| self.release(key));
     }
 
@@ -185,30 +186,23 @@ impl Queue {
 
     /// The time at which `next` may return another pod.
     pub fn wakes_at(&self) -> Option<Instant> {
-        let backing_off = self.backing_off.first().map(|(until, _)| *until);
-        let parked = self.parked.first().map(|(since, _)| Instant(since.0.saturating_add(PARKED_MAX)));
+        let backing_off = self.backing_off.keys().next().map(|(until, _)| *until);
+        let parked = self.parked.keys().next().map(|(since, _)| Instant(since.0.saturating_add(PARKED_MAX)));
         [backing_off, parked].into_iter().flatten().min()
     }
 
     fn wake(&mut self, now: Instant) {
-        while let Some((since, key)) = self.parked.first().cloned() {
-            if since.0.saturating_add(PARKED_MAX) > now.0 {
-                break;
-            }
+        while let Some(due) =
+            self.parked.first_entry().filter(|first| first.key().0.0.saturating_add(PARKED_MAX) <= now.0)
+        {
+            let key = due.remove();
             self.release(&key);
         }
-        let mut due = Vec::new();
-        while let Some((until, key)) = self.backing_off.first().cloned() {
-            if until > now {
-                break;
-            }
-            self.backing_off.pop_first();
-            due.extend(self.waiting.remove_entry(&key));
-        }
-        due.sort_unstable_by_key(|(_, waiting)| waiting.sequence);
-        for (key, waiting) in due {
-            let position = self.activate(&key, waiting.priority, waiting.sequence);
-            self.waiting.insert(key, Waiting { state: State::Active(position), ..waiting });
+        while let Some(due) = self.backing_off.first_entry().filter(|first| first.key().0 <= now) {
+            let key = due.remove();
+            let Some(&Waiting { priority, sequence, .. }) = self.waiting.get(&key) else { continue };
+            let position = self.activate(&key, priority, sequence);
+            self.waiting.entry(key).and_modify(|waiting| waiting.state = State::Active(position));
         }
     }
 
@@ -216,11 +210,11 @@ impl Queue {
     fn release(&mut self, key: &Key) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         if let State::Parked { since } = waiting.state {
-            self.parked.remove(&(since, key.clone()));
+            self.parked.remove(&(since, waiting.sequence));
         }
         let until = Instant(waiting.failed_at.0.saturating_add(backoff(waiting.attempts)));
         waiting.state = State::BackingOff { until };
-        self.backing_off.insert((until, key.clone()));
+        self.backing_off.insert((until, waiting.sequence), key.clone());
     }
 
     /// Adds a pod to the current round of its priority, or to the first later one in which its namespace has room.
