@@ -66,3 +66,11 @@ fn a_namespace_does_not_get_the_last_addresses_or_node_ports() {
         world.ok("PATCH services/s0", r#"{"metadata":{"labels":{"a":"b"}}}"#);
     }
 }
+
+#[test]
+fn a_node_port_does_not_displace_the_port_of_a_load_balancer() {
+    let world = world();
+    world.ok("POST services", r#"{"metadata":{"name":"a"},"spec":{"type":"LoadBalancer","ports":[{"port":32400}]}}"#);
+    let rival = r#"{"metadata":{"name":"b"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":32400}]}}"#;
+    assert!(world.fails("POST other:services", rival).contains("already allocated"));
+}

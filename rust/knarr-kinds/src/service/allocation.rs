@@ -307,6 +307,9 @@ impl Work<'_> {
         if !needs_node_ports(service) {
             return Ok(());
         }
+        // The built-in load balancer listens on the nodes. If its port is also its node port, no other Service gets it.
+        let listens_on_nodes =
+            kind_of(service) == "LoadBalancer" && service.str_at(&["spec", "loadBalancerClass"]).is_empty();
         // Ports with the same number and different protocols share a node port, just like they share an address.
         let number = |port: &Value| port.get("port").and_then(Value::as_i64);
         let protocol = |port: &Value| port.str_at(&["protocol"]).to_owned();
@@ -317,7 +320,10 @@ impl Work<'_> {
         for port in listed.iter_mut().filter(|port| node_port(port) == 0) {
             let by_protocol = by_number.entry(number(port)).or_default();
             let shared = by_protocol.iter().find(|(other, _)| **other != protocol(port));
-            let assigned = shared.map_or_else(|| self.free_port(), |(_, shared)| Ok(*shared))?;
+            let assigned = shared.map_or_else(
+                || self.preferred_or_free_port(number(port).filter(|_| listens_on_nodes)),
+                |(_, shared)| Ok(*shared),
+            )?;
             by_protocol.entry(protocol(port)).or_insert(assigned);
             port.set_path(&["nodePort"], assigned);
         }
@@ -348,6 +354,13 @@ impl Work<'_> {
             self.claims.take.insert(key);
         }
         Ok(())
+    }
+
+    fn preferred_or_free_port(&mut self, preferred: Option<i64>) -> Result<i64, Refusal> {
+        let is_free = |port: &i64| self.out_of_range(*port).is_none() && !self.is_taken(&port_key(*port));
+        let Some(port) = preferred.filter(is_free) else { return self.free_port() };
+        self.claims.take.insert(port_key(port));
+        Ok(port)
     }
 
     /// Takes a free port.
