@@ -21,8 +21,10 @@ use crate::changed_fields::{ChangedFields, Comparison};
 use crate::event::{Entry, Kind};
 use crate::labels::StoredLabels;
 use crate::match_cache::Matched;
-use crate::occurrences::NAME;
 use crate::wheel::Place;
+
+/// The field that is read from the key.
+pub(crate) const NAME: &str = "metadata.name";
 
 /// The selection of a watcher within a resource.
 #[derive(Clone, Debug)]

@@ -1,5 +1,7 @@
 //! The hub: receives the store's changes in order, keeps a ring buffer per resource, and wakes the affected watchers.
 
+mod wake_queue;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Waker;
@@ -17,9 +19,8 @@ use crate::index::Index;
 use crate::occurrences::Occurrences;
 use crate::replays::Replays;
 use crate::ring::Ring;
-use crate::wake_queue::{Sleeper, Wakes};
-use crate::watcher::{WatchSpec, Watcher};
 use crate::wheel::Wheel;
+use wake_queue::{Sleeper, Wakes};
 
 /// Number of attempts to read an index while changes arrive. Each takes some microseconds.
 const SELECT_TRIES: usize = 100;
@@ -233,13 +234,6 @@ impl Hub {
             encoders.len() - 1
         });
         EncodingId(index as u16)
-    }
-
-    /// Starts a watch. It never fails: if it cannot resume, the stream ends with an `Expired` frame, like in
-    /// Kubernetes.
-    pub fn watch(&self, spec: WatchSpec) -> Watcher {
-        let resource = self.shared.resource(spec.resource);
-        Watcher::start(Arc::clone(&self.shared), resource, spec)
     }
 
     /// The keys of a resource that changed after `from`, possibly with duplicates, and the revision up to which they

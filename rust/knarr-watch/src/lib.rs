@@ -28,7 +28,6 @@ mod match_cache;
 mod occurrences;
 mod replays;
 mod ring;
-mod wake_queue;
 mod watcher;
 mod wheel;
 

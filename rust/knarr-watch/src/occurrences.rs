@@ -11,7 +11,7 @@ use std::ops::Range;
 use hashbrown::{DefaultHashBuilder, HashMap};
 use knarr_value::{Str, stored};
 
-use crate::class::{Key, field_of};
+use crate::class::{Key, NAME, field_of};
 use crate::ring::Ring;
 
 /// Evicted positions are removed once the index has this many more than the ring's entries can account for.
@@ -69,6 +69,3 @@ impl Occurrences {
         self.by_field.retain(|_, known| known.covered.end > ring.first());
     }
 }
-
-/// The field that is read from the key.
-pub(crate) const NAME: &str = "metadata.name";

@@ -23,7 +23,7 @@ use crate::class::{Selection, Slot};
 use crate::convert::{Convert, Converting, Shown};
 use crate::encoding::{EncodeJob, Encoding, Failed, Worker};
 use crate::event::{Encoder, EncodingId, Entry, HubEvent, Kind};
-use crate::hub::{Resource, ResourceId, Shared, State};
+use crate::hub::{Hub, Resource, ResourceId, Shared, State};
 
 /// Number of events read from the ring under one lock.
 const BATCH: usize = 32;
@@ -123,6 +123,15 @@ pub struct Watcher {
     converting: Option<Box<Converting>>,
     worker: Option<Worker>,
     job: Option<Box<Encoding>>,
+}
+
+impl Hub {
+    /// Starts a watch. It never fails: if it cannot resume, the stream ends with an `Expired` frame, like in
+    /// Kubernetes.
+    pub fn watch(&self, spec: WatchSpec) -> Watcher {
+        let resource = self.shared.resource(spec.resource);
+        Watcher::start(Arc::clone(&self.shared), resource, spec)
+    }
 }
 
 impl Watcher {

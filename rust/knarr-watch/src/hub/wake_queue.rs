@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::hub::Resource;
+use super::Resource;
 use crate::wheel::Place;
 
 /// The watchers that are woken at once. Sending a change takes some 50 us for each, so others wait a few milliseconds.
