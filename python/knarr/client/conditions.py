@@ -61,7 +61,7 @@ def _has_condition(item: Mapping[str, Any], kind: str, expected: str) -> bool:
 
 
 def _has_value(matches: list[list[Any]], expected: str | None, lenient: bool) -> bool:
-    """expected None: any value."""
+    """Whether the match has the expected value, or any value if that is None."""
     if not matches or not matches[0]:
         return False
     if len(matches) > 1 or len(matches[0]) > 1:

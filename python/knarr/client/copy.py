@@ -40,7 +40,7 @@ def _messages(session: Session) -> Iterator[tuple[int, bytes]]:
 
 
 def is_directory(container: Container, path: str) -> bool:
-    """Any failure means no: the copy itself will report it."""
+    """Any failure counts as False, because the copy itself will report it."""
     try:
         session = container.start(["test", "-d", path], False)
         for _ in _messages(session):

@@ -16,8 +16,10 @@ _ACCEPT: Final = ",".join(
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A resource of a server. names: all names for it in lower case: plural, singular, kind, short names. categories:
-    groups of resources that it belongs to, such as `all`. verbs: in the server's order."""
+    """A resource of a server.
+    names: all names for it in lower case: plural, singular, kind, short names.
+    categories: groups of resources that it belongs to, such as `all`.
+    verbs: in the server's order."""
 
     resource: Resource
     verbs: tuple[str, ...]

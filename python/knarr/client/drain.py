@@ -27,7 +27,10 @@ Print = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """The flags of `kubectl drain`. grace_period None: the pod's own. timeout 0: no limit. dry_run: on the server."""
+    """The flags of `kubectl drain`.
+    grace_period None: the pod's own.
+    timeout 0: no limit.
+    dry_run: on the server."""
 
     force: bool = False
     ignore_daemonsets: bool = False
@@ -49,7 +52,7 @@ class Verdict(NamedTuple):
 
 
 async def judge(http: HttpClient, pod: Object, options: Options) -> Verdict:
-    """The verdict, after a look at the pod's DaemonSet."""
+    """Decide whether to remove a pod, after reading its DaemonSet."""
     if name := _daemon_set(pod):
         try:
             await http.get(DAEMON_SETS, name, pod["metadata"]["namespace"])
@@ -89,7 +92,7 @@ def _daemon_set(pod: Object) -> str:
 
 
 def _static(pod: Object, options: Options) -> Verdict:
-    """Only the node itself can stop a pod from its own files."""
+    """A static pod can only be stopped by its own node."""
     return Verdict(remove=_MIRROR not in (pod["metadata"].get("annotations") or {}))
 
 
@@ -103,7 +106,7 @@ def _local_storage(pod: Object, options: Options) -> Verdict:
 
 
 def _unmanaged(pod: Object, options: Options) -> Verdict:
-    """Nobody would make it anew on another node."""
+    """A pod without a controller would not be recreated on another node."""
     if has_ended(pod) or _controller(pod) is not None:
         return Verdict()
     if options.force:

@@ -18,7 +18,10 @@ class InputError(ValueError):
 
 
 class ApiError(errors.StatusError):
-    """An error response. code: HTTP status; reason: the Status reason or ""; details: Status.details or {};
+    """An error response.
+    code: HTTP status.
+    reason: the Status reason or "".
+    details: Status.details or {}.
     retry_after: seconds that the server asked to wait, or None; body: of a response that is no Status."""
 
     body = b""

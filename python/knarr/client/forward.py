@@ -22,7 +22,7 @@ _READ_BYTES: Final = 32 << 10
 
 
 async def check_access(http: HttpClient, path: str) -> None:
-    """path: a pod's `portforward`. Raises ApiError if the pod is missing, or if the user may not connect to it."""
+    """Raises ApiError if the pod is missing, or if the user may not use `path`, its `portforward` subresource."""
     with suppress(BadRequest):  # the server asks for a WebSocket, so the user is allowed to open one
         await http.request("GET", path)
 
@@ -85,7 +85,7 @@ class Forwarder:
             self._on_error(error)
 
     def _send(self, connection: socket.socket, channels: Any) -> None:
-        """When the client has finished sending, the pod may continue."""
+        """Copy the client's data to the pod. The pod may still respond after the client has finished."""
         try:
             while data := connection.recv(_READ_BYTES):
                 self._do(channels.send, _DATA, data)

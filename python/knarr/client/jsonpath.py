@@ -48,7 +48,7 @@ class JsonPath:
         return "".join(" ".join(map(printed, values)) for values in self.find(data))
 
     def json(self, data: Any) -> str:
-        """The same as lists in JSON."""
+        """The results of `find`, as JSON lists."""
         return "".join(json_dumps(ordered(values), indent=4).decode() + "\n" for values in self.find(data))
 
 

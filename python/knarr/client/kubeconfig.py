@@ -37,12 +37,17 @@ class NoKubeconfigError(NoContextError):
 class Connection:
     """How to connect to a server, and the credentials.
 
-    servers: base URLs, tried in turn. ca, certificate, key: PEM bytes, or empty (without a CA, the system's CAs are
-    used). token: bearer token; token_file has priority, and is read again when it changes. basic: `user:password`.
-    exec: a credential plugin in the form that the core uses. insecure: do not verify the server (only if the file says
-    so). proxy: `http://HOST:PORT` or `socks5://HOST:PORT`. files: certificate and key files, if the kubeconfig refers
-    to files; they are read again when they change. headers: sent with every request. ca_file: the file that `ca` came
-    from, and its content then; unless `ca` was replaced, it is read again for each connection.
+    servers: base URLs, tried in turn.
+    ca, certificate, key: PEM bytes, or empty (without a CA, the system's CAs are used).
+    token: bearer token; token_file has priority, and is read again when it changes.
+    basic: `user:password`.
+    exec: a credential plugin in the form that the core uses.
+    insecure: do not verify the server (only if the file says so).
+    proxy: `http://HOST:PORT` or `socks5://HOST:PORT`.
+    files: certificate and key files, if the kubeconfig refers to files; they are read again when they change.
+    headers: sent with every request.
+    ca_file: the file that `ca` came from, and its content then; unless `ca` was replaced, it is read again for each
+    connection.
     """
 
     servers: tuple[str, ...]

@@ -30,9 +30,13 @@ _NANOSECONDS_MAX: Final = (1 << 63) - 1
 class LogLine:
     """One line, without its newline.
 
-    timestamp: RFC 3339 with nanoseconds. data: the exact bytes; message: their text, with U+FFFD for invalid UTF-8.
-    attempt: the container's restart count. workload, owners: `Kind/name`. component: only in knarr's own logs, which
-    have no pod. truncated: the line was too long, and its end is missing.
+    timestamp: RFC 3339 with nanoseconds.
+    data: the exact bytes.
+    message: their text, with U+FFFD for invalid UTF-8.
+    attempt: the container's restart count.
+    workload, owners: `Kind/name`.
+    component: only in knarr's own logs, which have no pod.
+    truncated: the line was too long, and its end is missing.
     """
 
     timestamp: str
@@ -101,7 +105,7 @@ class PartialResult(Exception):
 
 
 def nanoseconds(name: str, moment: Moment | None) -> int | None:
-    """Since 1970. name: of the argument. Raises InputError."""
+    """Convert a moment to Unix nanoseconds. Raises InputError, which mentions the argument `name`."""
     if moment is None:
         return None
     try:
@@ -125,7 +129,7 @@ def _nanoseconds(moment: Moment) -> int:
 
 
 def pod_or_workload(resource: Resource, name: str) -> tuple[str, str]:
-    """These two fields of a query for an object, which need not exist any more. Raises InputError."""
+    """A query's `pod` and `workload` fields for an object, which need not exist any more. Raises InputError."""
     if not name:
         raise InputError(f"the name of the {resource.kind} is missing")
     if (resource.group, resource.kind) == ("", "Pod"):

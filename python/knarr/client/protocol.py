@@ -27,7 +27,7 @@ def _cached_quote(name: str) -> str:
 
 
 def _quoted(name: str) -> str:
-    """No object has a longer name than 253 characters, but a reference to one may have a megabyte."""
+    """Quote a name for a path. Long names are not cached, because a reference may contain a megabyte."""
     return _cached_quote(name) if len(name) <= 253 else quote(name, safe="")
 
 

@@ -29,26 +29,25 @@ _DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "ho
 
 
 class _Login(NamedTuple):
-    """What a credential plugin has answered. certificate: with its key, as PEM, or ""."""
+    """What a credential plugin has answered."""
 
     token: str
-    certificate: str
+    certificate: str  # with its key, as PEM, or ""
     expires: datetime | None
 
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The first lines of a request or a response. first: three words: method, target, version; or version, code,
-    reason."""
+    """The first lines of a request or a response."""
 
-    first: tuple[str, str, str]
+    first: tuple[str, str, str]  # three words: method, target, version; or version, code, reason
     headers: tuple[tuple[str, str], ...]
 
     def get(self, name: str) -> str:
         return next((value for key, value in self.headers if key.lower() == name), "")
 
     def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
-        """The text. These headers replace others with the same name, and those that concern one connection."""
+        """Encode the head. The given headers replace those with the same name, and the hop-by-hop headers."""
         own = list(headers)
         dropped = _DROPPED | {name.lower() for name, _ in own}
         kept = [pair for pair in self.headers if pair[0].lower() not in dropped]

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
 Skip = Callable[[tarfile.TarInfo, str], None]
-"""Is told of an entry that is left out, and of its local path."""
+"""Called with each skipped entry and its local path."""
 
 
 class UnsafeArchiveError(OSError, tarfile.TarError):

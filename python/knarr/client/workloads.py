@@ -119,7 +119,7 @@ def selector_of(item: Object) -> str:
 
 
 def by_logging(pod: Object) -> tuple[Any, ...]:
-    """For logs: a pod that has run for long, and then one that has restarted."""
+    """The order for logs: prefers long-running pods, then those that have restarted."""
     restarts, sidecar_restarts = _restarts(pod)
     rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 0)
     ready = _ready_since(pod)
@@ -127,7 +127,7 @@ def by_logging(pod: Object) -> tuple[Any, ...]:
 
 
 def by_activity(pod: Object) -> tuple[Any, ...]:
-    """For commands: a pod that has run for long, and then one that has not restarted."""
+    """The order for commands: prefers long-running pods, then those that have not restarted."""
     rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 2)
     deleted = pod["metadata"].get("deletionTimestamp")
     ready = _ready_since(pod)

@@ -35,7 +35,7 @@ class Service(NamedTuple):
 
     @property
     def topology_aware(self) -> bool:
-        """The older annotation takes precedence."""
+        """Whether topology-aware routing is enabled. The older annotation takes precedence."""
         return (self.topology_mode if self.topology_hints is None else self.topology_hints) in ("Auto", "auto")
 
     @property
@@ -115,7 +115,7 @@ class PortTexts:
 
 
 def _ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object]:
-    """numbers: of a pod's ports, by name and protocol."""
+    """The endpoint ports of a pod. `numbers` maps name and protocol to its port numbers."""
     ports = []
     for given in service.ports or []:
         target = given.get("targetPort") or given.get("port") or 0
@@ -139,7 +139,7 @@ def named(pod: Pod, service: Service) -> str:
 
 
 def ports_key(ports: list[Object] | None) -> frozenset[tuple[Any, ...]]:
-    """Equal for equivalent lists of slice ports, whatever their order and explicit defaults."""
+    """A key for comparing lists of slice ports, which ignores their order and explicit defaults."""
     return frozenset(
         (port.get("name") or "", port.get("protocol") or "TCP", port.get("port"), port.get("appProtocol") or "")
         for port in ports or ()

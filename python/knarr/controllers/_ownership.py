@@ -38,9 +38,11 @@ def controlled(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
 
 
 def adoptable(views: Views, resource: Resource, owner: Row, orphans: Iterable[R]) -> list[R]:
-    """The orphans, if the server confirms that the owner exists and is not being deleted. The view may be behind, and
-    the garbage collector would delete what a deleted owner adopts. Raises Outdated otherwise, because the owner must
-    not replace them either, and ApiError if the server cannot tell."""
+    """Return the orphans once the server confirms that the owner exists and is not being deleted.
+
+    The view may be stale, and the garbage collector would delete what a deleted owner adopts. Raises Outdated if the
+    owner is gone or terminating, and ApiError if the check fails.
+    """
     rows = list(orphans)
     if not rows:
         return rows

@@ -10,7 +10,7 @@ from knarr.codec import json_dumps
 from knarr.kits.text.timestamps import time_or_none
 
 PLAN_BYTES_MAX: Final = 8 << 20
-"""The JSON of the objects that one plan creates. All of them are built first, even if a quota then refuses them."""
+"""Limits the JSON size of the objects that one plan creates, because all are built before any is sent."""
 
 
 def burst(template: object, extra_bytes: int = 0) -> int:

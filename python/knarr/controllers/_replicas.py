@@ -103,10 +103,10 @@ class Related(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Replicas:
-    """The differences between the two kinds. labels: the selector is a map of labels, not a LabelSelector."""
+    """The differences between the two kinds."""
 
     resource: Resource
-    labels: bool = False
+    labels: bool = False  # the selector is a map of labels, not a LabelSelector
 
     def controller(self, name: str, account: str) -> Controller:
         """The declaration of its controller."""
@@ -138,7 +138,7 @@ class Replicas:
         )
 
     def reconcile(self, views: Views, key: str, now: datetime) -> Plan:
-        """key: namespace/name of an owner."""
+        """The key is the `namespace/name` of an owner."""
         plan = Plan()
         found = views[Owner].get(*split(key))
         if found is None:
@@ -165,7 +165,7 @@ class Replicas:
         ]
 
     def selector(self, found: Owner) -> dict[str, Any] | None:
-        """As a LabelSelector. An empty map selects nothing."""
+        """The owner's selector as a LabelSelector. An empty map selects nothing."""
         if not self.labels:
             return found.selector
         return {"matchLabels": found.selector} if found.selector else None
@@ -265,7 +265,7 @@ def rank(pods: list[Pod], related: Counter[str], now: datetime | None = None, mi
 
 
 def _age(time: str | None, now: datetime | None) -> float:
-    """Grows with the age; unknown is the youngest. Ages with the same power of two of nanoseconds are equal, so that
+    """A sort key for age, lowest if unknown. Ages with the same power of two of nanoseconds are equal, so that
     scaling down does not always take the pods that were replaced last, which often share a zone."""
     parsed = time_or_none(time)
     if parsed is None:

@@ -26,20 +26,20 @@ _PREFIX_MAX: Final = 223  # characters of the owner's name in that of a revision
 
 
 class Revision(NamedTuple):
-    """number: that of the template; revision: that of the object, as in every row."""
+    """A ControllerRevision."""
 
     namespace: str
     name: str
     uid: str
-    revision: int
+    revision: int  # the object's resourceVersion
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
-    number: Annotated[int | None, "revision"]
+    number: Annotated[int | None, "revision"]  # the template's revision number
     data: Annotated[dict[str, Any] | None, "data"]
 
     @property
     def template(self) -> dict[str, Any]:
-        """Empty if there is none: the API does not validate a revision's data."""
+        """The pod template, or {} if there is none: the API does not validate a revision's data."""
         match self.data:
             case {"spec": {"template": {"spec": dict()} as held}}:
                 return {key: value for key, value in held.items() if key != "$patch"}
@@ -70,13 +70,12 @@ class Set(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Newest:
-    """The revision of a set's template. hash: the end of its name; collisions: how many other names were taken.
-    duplicates: older revisions of the same template."""
+    """The revision of a set's template."""
 
     name: str
-    hash: str
-    collisions: int
-    duplicates: tuple[Revision, ...] = ()
+    hash: str  # the end of its name
+    collisions: int  # how many other names were taken
+    duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 
 
 def watches(resource: Resource, row: type[Set]) -> tuple[Watch, Watch]:
@@ -149,7 +148,7 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
         if taken is None:
             break
         if taken.data == data:
-            # That of an earlier set with this name, soon orphaned or deleted. Another name would restart adopted pods.
+            # An earlier set with this name still owns the revision. Choosing another name would restart adopted pods.
             return Newest(name, digest, collisions)
         collisions += 1
     metadata: Object = {

@@ -30,7 +30,7 @@ class Node(NamedTuple):
 
 
 class NoHints(Exception):
-    """Why hints would be unsafe."""
+    """Hints would be unsafe. The message says why."""
 
 
 def zone_shares(nodes: Iterable[Node]) -> dict[str, float]:

@@ -34,7 +34,7 @@ from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
 from knarr.kits.text.csi_names import UNIQUE_PREFIX, attachment_name, digest, unique_name
 
 VOLUME_KEY: Final = "knarr.dev/volume"
-"""On a VolumeAttachment. The annotation has the volume's unique name, and the label a digest of that."""
+"""Key of a VolumeAttachment's annotation (the volume's unique name) and label (a digest of that name)."""
 UNMOUNT_SECONDS_MAX: Final = 360.0
 """How long a node that is not ready may keep a volume that no pod needs there."""
 _RETRY_SECONDS: Final = 1.0
@@ -184,7 +184,7 @@ def _attach(views: Views, plan: Plan, key: str, demands: list[Demand]) -> None:
 
 
 def _is_attached_elsewhere(views: Views, demand: Demand) -> bool:
-    """The view may lack an attachment that was just created for another key, so the server has the last word. There
+    """The view may lack an attachment that was just created for another key, so the server is asked too. There
     is one worker, so none is created between this request and the write."""
     known = (
         *views[Attachment].with_field("spec.source.persistentVolumeName", demand.volume.name),
@@ -224,7 +224,7 @@ def _new_attachment(demand: Demand) -> Object:
 
 
 def _attachments(views: Views, node: str) -> Iterator[tuple[str, Attachment]]:
-    """Those of this controller and of kube-controller-manager, with their volumes' unique names."""
+    """The attachments created by this controller or kube-controller-manager, with their volumes' unique names."""
     for attachment in views[Attachment].with_field("spec.nodeName", node):
         volume = views[Volume].get("", attachment.volume or "")
         if attachment.unique_name:

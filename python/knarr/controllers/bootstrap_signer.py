@@ -58,7 +58,7 @@ class Token(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Namespace."""
+    """The key is the `/name` of a Namespace."""
     if key not in ("/kube-system", f"/{_NAMESPACE}"):
         return Plan()
     tokens = [token for row in views[Secret].with_field("type", _TOKEN_TYPE) if (token := _token(row, now))]
@@ -99,7 +99,7 @@ def _token(row: Secret, now: datetime) -> Token | None:
 
 
 def _kubeconfig(views: Views) -> str:
-    """Names the server and its CA, and has no credentials. Empty without the settings."""
+    """A kubeconfig with the server and its CA but no credentials, or "" if those settings are missing."""
     ca, server = views.settings.get("root_ca"), views.settings.get("server_url")
     if not ca or not server:
         return ""

@@ -27,7 +27,7 @@ from knarr.kits.text.timestamps import format_time, time_or_none
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _DECIDED_MAX: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
 _PENDING_MAX: Final = timedelta(hours=24)
-_REVIEW_SECONDS: Final = 30.0  # until a sender that lacked the permission is reviewed again
+_REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
 
 
 class Request(NamedTuple):
@@ -42,7 +42,7 @@ class Request(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a CertificateSigningRequest."""
+    """The key is the `/name` of a CertificateSigningRequest."""
     plan = Plan()
     found = views[Request].get("", split(key)[1])
     if found is None:
@@ -87,7 +87,7 @@ def _times(now: datetime) -> Object:
 
 
 def _seconds_left(found: Request, now: datetime) -> float | None:
-    """Until the request is deleted. None: it stays, for example because it is approved and waits for its signer."""
+    """Seconds until the request is deleted, or None if it is kept, for example while it waits for its signer."""
     periods = [] if found.conditions else [(time_or_none(found.created), _PENDING_MAX)]
     for each in found.conditions or ():
         issued = found.certificate if each.get("type") == "Approved" else None

@@ -25,7 +25,7 @@ class ClusterRole(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a ClusterRole."""
+    """The key is the `/name` of a ClusterRole."""
     plan = Plan()
     role = views[ClusterRole].get(*split(key))
     if role is None or not role.aggregation:

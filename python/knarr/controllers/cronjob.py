@@ -27,7 +27,7 @@ from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 _JOB_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*")
-_LATE: Final = 0.1  # seconds that are added to a time before it is checked, because clocks differ
+_LATE: Final = 0.1  # added to each wait, because clocks differ
 # The groups of writes. Old Jobs are deleted together with the start, so that neither can block the other.
 _REPLACE, _START, _STATUS = range(3)
 
@@ -64,17 +64,17 @@ class Child(NamedTuple):
 
 
 class _Timetable(NamedTuple):
-    """The schedule that a CronJob had at its last reconcile. changed: when it replaced another one; 0 if unknown."""
+    """The schedule that a CronJob had at its last reconcile."""
 
     uid: str
     schedule: str | None
     zone: str | None
-    changed: int = 0
+    changed: int = 0  # when it replaced another one; 0 if unknown
 
 
 @dataclass(slots=True)
 class _Work:
-    """The state of one reconcile. active: the running Jobs, as in the new status. told: the changes of the status."""
+    """The state of one reconcile."""
 
     views: Views
     plan: Plan
@@ -83,8 +83,8 @@ class _Work:
     now: float
     spec: Object
     status: Object
-    active: list[Object]
-    told: Object = field(default_factory=dict)
+    active: list[Object]  # the running Jobs, as in the new status
+    told: Object = field(default_factory=dict)  # the changes of the status
 
     def say(self, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> None:
         self.plan.events.append(self.event(reason, message, kind))
@@ -95,7 +95,7 @@ class _Work:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a CronJob."""
+    """The key is the `namespace/name` of a CronJob."""
     plan = Plan()
     cronjob = views[CronJob].get(*split(key))
     if cronjob is None:
@@ -240,7 +240,7 @@ def _schedule_changed(work: _Work, key: str) -> int:
 
 
 def _schedule(work: _Work) -> Schedule | None:
-    """None if nothing should be started; an event says why."""
+    """The parsed schedule, or None if no Job should be started. An event then says why."""
     text, zone = work.spec.get("schedule", ""), work.spec.get("timeZone")
     try:
         Clock(zone)

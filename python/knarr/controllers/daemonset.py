@@ -35,8 +35,7 @@ _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the stat
 
 @dataclass(slots=True)
 class _Work:
-    """The state of one reconcile. pods: by their node; wanted: nodes that should have one; staying: nodes whose pods
-    may stay."""
+    """The state of one reconcile."""
 
     views: Views
     plan: Plan
@@ -44,9 +43,9 @@ class _Work:
     newest: Newest
     now: datetime
     nodes: list[Node]
-    pods: dict[str, list[Pod]]
-    wanted: set[str] = field(default_factory=set)
-    staying: set[str] = field(default_factory=set)
+    pods: dict[str, list[Pod]]  # by their node
+    wanted: set[str] = field(default_factory=set)  # nodes that should have one
+    staying: set[str] = field(default_factory=set)  # nodes whose pods may stay
 
     def tell(self, reason: str, message: str, *, warning: bool) -> None:
         found = self.found
@@ -59,7 +58,7 @@ class _Work:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a DaemonSet."""
+    """The key is the `namespace/name` of a DaemonSet."""
     plan = Plan()
     found = views[DaemonSet].get(*split(key))
     if found is None or found.deleted is not None:
@@ -106,7 +105,7 @@ def _count_refusals(work: _Work, key: str, step: Step, refusals: Counter[str]) -
 
 
 def _merge_duplicates(plan: Plan, newest: Newest, pods: list[Pod]) -> list[Pod]:
-    """The pods, of which those of a duplicate revision get the hash of the newest one. Then the duplicates go."""
+    """Relabel the pods of duplicate revisions with the newest hash, then delete the duplicates. Returns all pods."""
     hashes = {row.hash(REVISION) for row in newest.duplicates} - {newest.hash}
     plan.writes += (_revisions.delete(row, _FIRST) for row in newest.duplicates)
     labels = {REVISION: newest.hash}

@@ -43,8 +43,7 @@ _CREATE_ERROR: Final = "ReplicaSetCreateError"
 
 @dataclass(slots=True)
 class _Work:
-    """The state of one reconcile. conditions: the new ones; collisions: status.collisionCount; revision: the new
-    set's, for the Deployment's annotation; created: the name of the set that the plan creates."""
+    """The state of one reconcile."""
 
     views: Views
     plan: Plan
@@ -52,12 +51,12 @@ class _Work:
     sets: list[ReplicaSet]
     new: ReplicaSet | None
     old: list[ReplicaSet]
-    conditions: list[Object]
-    collisions: int
+    conditions: list[Object]  # the new ones
+    collisions: int  # status.collisionCount
     now: datetime
     waiting: bool = False
-    revision: str = ""
-    created: str = ""
+    revision: str = ""  # the new set's, for the Deployment's annotation
+    created: str = ""  # the name of the set that the plan creates
     amended: dict[str, tuple[ReplicaSet, Object, Event | None]] = field(default_factory=dict)
 
     def event(self, reason: str, message: str, kind: Any = "Normal") -> Event:
@@ -66,7 +65,7 @@ class _Work:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Deployment."""
+    """The key is the `namespace/name` of a Deployment."""
     plan = Plan()
     deployment = views[Deployment].get(*split(key))
     if deployment is None:
@@ -119,8 +118,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str, Any]) -> tuple[list[ReplicaSet], bool]:
-    """(the deployment's sets, whether others are being adopted). Also releases sets that no longer match the
-    selector."""
+    """The deployment's sets, and whether more are being adopted. Releases sets that no longer match the selector."""
     lens = views[ReplicaSet]
     strays = beside(deployment, views[Identity].strays(deployment.uid, selector))
     gone = {row.uid for row in strays}
@@ -294,7 +292,7 @@ def _recreate(work: _Work) -> bool:
 
 
 def _old_pods_gone(work: _Work) -> bool:
-    """Both must agree: a set's status leaves out terminating pods, and the view may lack pods that were just made."""
+    """Check both the sets and the pods: a status omits terminating pods, and the view may lack new ones."""
     if not all(row.empty for row in work.old):
         return False
     pods = work.views[Pod]
@@ -395,7 +393,7 @@ def _write_status(work: _Work, *, rolling: bool) -> None:
         same = False
     body: Object = {"status": after}
     if work.revision and (deployment.annotations or {}).get(REVISION) != work.revision:
-        # With the status, because writing the annotation to the object itself would create a new generation.
+        # Write it with the status, because a write to the object itself would create a new generation.
         body["metadata"] = {"annotations": {REVISION: work.revision}}
         same = False
     if not same:
@@ -403,7 +401,7 @@ def _write_status(work: _Work, *, rolling: bool) -> None:
 
 
 def _status_patch(deployment: Deployment, body: Object) -> Write:
-    # Only the uid: the status names the generation that it describes, so it is still true after a change of the spec.
+    # Check only the uid. The status names its generation, so it stays correct if the spec changes.
     return Write(
         "patch",
         DEPLOYMENTS,

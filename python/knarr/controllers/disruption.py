@@ -55,7 +55,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a PodDisruptionBudget."""
+    """The key is the `namespace/name` of a PodDisruptionBudget."""
     plan = Plan()
     found = views[Budget].get(*split(key))
     if found is None:
@@ -160,7 +160,7 @@ def _promised(plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod],
             continue
         if created is not None and created > since:
             continue  # a StatefulSet's next pod of the same name
-        # Times have whole seconds, so a pod of the same second may be either. If it stays, it is the next one.
+        # Times have whole seconds, so this may be the evicted pod or, if it stays, its replacement.
         ambiguous = created == since
         left = (_AMBIGUOUS_SECONDS if ambiguous else _DELETION_MAX) - (now - since).total_seconds()
         if left < 0 and ambiguous:
@@ -235,7 +235,7 @@ def _unmanaged(found: Budget) -> str:
 
 
 def _conditions(before: list[Object], verdict: tuple[str, str, str], generation: int, now: datetime) -> list[Object]:
-    """With the condition DisruptionAllowed. Its time is that of the last change of its status."""
+    """The conditions with DisruptionAllowed updated. Its time changes only with its status."""
     status, reason, message = verdict
     current = condition(before, _ALLOWED)
     since = current["lastTransitionTime"] if current and current["status"] == status else format_time(now)

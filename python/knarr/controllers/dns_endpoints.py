@@ -26,14 +26,14 @@ _RECHECK_SECONDS: Final = 60.0
 
 
 class Node(NamedTuple):
-    """listening: only knarr's agent sets it."""
+    """A Node that may serve DNS."""
 
     namespace: str
     name: str
     uid: str
     revision: int
     master: Annotated[str | None, "metadata.labels['node-role.kubernetes.io/control-plane']"]
-    listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
+    listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]  # only knarr's agent sets it
     pod_cidr: Annotated[str | None, "spec.podCIDR"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
 
@@ -56,7 +56,7 @@ class Slice(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Node. The garbage collector deletes the slice of a deleted Node."""
+    """The key is the `/name` of a Node. The garbage collector deletes the slice of a deleted Node."""
     node = views[Node].get("", split(key)[1])
     if node is None:
         return Plan()

@@ -35,7 +35,7 @@ class Endpoints(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Service."""
+    """The key is the `namespace/name` of a Service."""
     plan = Plan()
     namespace, name = split(key)
     service = views[Service].get(namespace, name)
@@ -109,7 +109,7 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
 
 
 def _shown(pod: Pod) -> bool:
-    """These pods are not ready and never will be, so they are not even listed as not ready."""
+    """Whether a pod is listed at all. Pods that can never become ready again are not."""
     if pod.restart == "Never":
         return pod.phase not in ("Failed", "Succeeded")
     if pod.restart == "OnFailure":
@@ -118,7 +118,7 @@ def _shown(pod: Pod) -> bool:
 
 
 def _normal(subsets: list[Object] | None) -> list[str]:
-    """For comparison, because empty port names are not stored."""
+    """Subsets in a comparable form. Empty port names are not stored, so they are ignored."""
     normal = []
     for subset in subsets or []:
         ports = [{key: value for key, value in port.items() if value != ""} for port in subset.get("ports") or []]

@@ -41,7 +41,7 @@ _HEADLESS: Final = "service.kubernetes.io/headless"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _MAX: Final = 100
 _ZONES_SECONDS: Final = 30.0  # nodes do not wake Services, so those that depend on the zones' CPUs check them again
-_GATHERED_FROM: Final = 1000  # nodes
+_GATHERED_FROM: Final = 1000
 _NODES_PER_SECOND: Final = 3000  # per Service: with 30,000 nodes, it is written every 10 s
 
 
@@ -58,7 +58,7 @@ class Slice(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Service."""
+    """The key is the `namespace/name` of a Service."""
     plan = Plan()
     namespace, name = split(key)
     service = views[Service].get(namespace, name)
@@ -148,7 +148,7 @@ def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
 
 
 def _hints(service: Service, endpoint: Object) -> Object:
-    """Whom a ready endpoint should serve under the Service's trafficDistribution."""
+    """The hints of a ready endpoint, according to the Service's trafficDistribution."""
     if service.topology_aware or service.distribution not in _DISTRIBUTIONS or not endpoint["conditions"]["ready"]:
         return {}
     node = endpoint.get("nodeName") if service.distribution == "PreferSameNode" else None

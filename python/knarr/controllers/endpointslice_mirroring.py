@@ -60,15 +60,15 @@ class Slice(NamedTuple):
 
 
 class _Group(NamedTuple):
-    """The wanted contents of one slice. endpoints: by address."""
+    """The wanted contents of one slice."""
 
     family: str
     ports: list[Object]
-    endpoints: dict[str, Object]
+    endpoints: dict[str, Object]  # by address
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of the Endpoints, and of the Service."""
+    """The key is the `namespace/name` of the Endpoints, and of the Service."""
     plan = Plan()
     namespace, name = split(key)
     found = views[Endpoints].get(namespace, name)
@@ -118,7 +118,7 @@ def _mirrored(found: Endpoints) -> bool:
 
 
 def _groups(subsets: Iterable[Object]) -> tuple[list[_Group], int]:
-    """(the wanted slices, how many addresses exceed the limit). Subsets with the same ports are combined."""
+    """The desired slices, and the number of addresses over the limit. Subsets with the same ports are combined."""
     groups: dict[tuple[str, str], _Group] = {}
     skipped = 0
     for subset in subsets:

@@ -36,7 +36,7 @@ class Level(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a FlowSchema."""
+    """The key is the `/name` of a FlowSchema."""
     plan = Plan()
     schema = views[FlowSchema].get(*split(key))
     if schema is None:

@@ -68,7 +68,7 @@ def _dependents(views: Views, uid: str) -> list[Found]:
 
 
 def _own_dependents(views: Views, owner: Meta) -> list[Found]:
-    """An object of another namespace can name the uid too, but must not hold up its deletion."""
+    """The dependents that the owner can really own. An object in another namespace must not block its deletion."""
     return [each for each in _dependents(views, owner.uid) if owner.namespace in ("", each.row.namespace)]
 
 
@@ -85,7 +85,7 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
     for owner in row.owners or []:
         where = views.catalog.of_kind(owner.get("apiVersion", ""), owner.get("kind", ""))
         if where is None and owner.get("uid") == gone:
-            # A CRD goes right after its objects. The last view tells a deleted owner from one that is only not served.
+            # A CRD is deleted right after its objects. Its last view shows whether the owner was deleted too.
             where = views.catalog.former.get((owner.get("apiVersion", "").rpartition("/")[0], owner.get("kind", "")))
         if where is None:
             plan.requeue_after = _UNKNOWN_PERIOD

@@ -90,7 +90,7 @@ class Look:
         return reference(HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, self.hpa.uid)
 
     def plan(self, current: int | None, desired: int | None, metrics: list[Object] | None, *, scaled: bool) -> Plan:
-        """The status, if it has changed; None if not."""
+        """A plan that writes the status if it has changed."""
         before = self.hpa.status or {}
         after: Object = dict(before)
         if current is not None:
@@ -113,7 +113,7 @@ def _plain(status: Object) -> Object:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a HorizontalPodAutoscaler."""
+    """The key is the `namespace/name` of a HorizontalPodAutoscaler."""
     hpa = views[Autoscaler].get(*split(key))
     if hpa is None or hpa.deleted is not None:
         views.memory.pop(key, None)
@@ -200,7 +200,7 @@ def _rescale(
 
 
 def _past(views: Views, key: str, current: int, now: datetime) -> Past:
-    """What is remembered. An attempted rescaling counts once it is visible."""
+    """The autoscaler's history. An attempted rescaling is added once it is visible."""
     past: Past = views.memory.setdefault(key, Past([Recommendation(current, now)]))
     if past.tried is not None:
         before, after, at = past.tried
@@ -228,12 +228,12 @@ def _scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
 
 
 class Found(NamedTuple):
-    """The result of the metrics. replicas: None if they are insufficient; then the reason."""
+    """The size that the metrics propose."""
 
-    replicas: int | None
+    replicas: int | None  # None if the metrics are insufficient
     name: str
     statuses: list[Object]
-    error: str = ""
+    error: str = ""  # why they are insufficient
 
 
 def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:

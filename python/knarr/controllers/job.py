@@ -38,16 +38,16 @@ _READ_AGAIN: Final = 1.0  # seconds until more pods with restarts are read
 
 @dataclass(slots=True)
 class _Memory:
-    """What is known about one Job beyond the views. rests_until: the earliest next reconcile of a large Job."""
+    """What is known about one Job beyond the views."""
 
     uid: str
-    rests_until: datetime | None = None
+    rests_until: datetime | None = None  # the earliest next reconcile of a large Job
     streak: backoff.Streak = field(default_factory=backoff.Streak)
     restarts: Restarts = field(default_factory=Restarts)
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Job."""
+    """The key is the `namespace/name` of a Job."""
     plan = Plan()
     job = views[Job].get(*split(key))
     if job is None or job.finished or not job.ours:

@@ -23,7 +23,7 @@ _JOB_NAME: Final = "metadata.ownerReferences[kind=Job].name"
 # One plan releases this many pods, or a twentieth of those of a large Job.
 _AT_ONCE: Final = 500
 _ROUNDS: Final = 20
-_NEXT_ROUND: Final = 0.1  # seconds
+_NEXT_ROUND: Final = 0.1
 
 
 class Ended(NamedTuple):

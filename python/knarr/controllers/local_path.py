@@ -43,7 +43,7 @@ from knarr.kits.text.quantity import amount
 
 NAME: Final = "knarr.dev/local-path"
 FINALIZER: Final = "external-provisioner.volume.kubernetes.io/finalizer"
-_RELEASED: Final = "released.knarr.dev/"  # and a volume's name: an annotation of its Node
+_RELEASED: Final = "released.knarr.dev/"  # the prefix of a Node annotation, followed by a volume's name
 CREATED: Final = "knarr.dev/directory-created"
 _HOST: Final = "kubernetes.io/hostname"
 _CLAIM_UID: Final = "spec.claimRef.uid"
@@ -104,8 +104,8 @@ def _maintain(views: Views, plan: Plan, volume: Volume) -> None:
 
 
 def _keep_finalizer(plan: Plan, volume: Volume) -> None:
-    """A volume has it while its folder is to be removed one day. If a volume is deleted without a claim, no release
-    will follow, and its folder stays."""
+    """Keep the finalizer on a volume whose folder will have to be removed. A volume that is deleted without a claim is
+    never released, so its folder stays."""
     will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_host(volume))
     if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
         if FINALIZER in (volume.finalizers or ()):
@@ -115,7 +115,7 @@ def _keep_finalizer(plan: Plan, volume: Volume) -> None:
 
 
 def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
-    """A node speaks only for the volumes that are on it."""
+    """Mark the volumes that a Node lists as created. It is trusted only for its own volumes."""
     names = set((node.created_volumes or "").split(","))
     for name in sorted(names & {only} if only else names):
         volume = views[Volume].get("", name)

@@ -20,8 +20,8 @@ from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, parse_time
 
-_LOOK: Final = 0.3  # seconds between checks while the contents are being deleted
-_LOOK_SLOW: Final = 5.0  # the same once only finalizers or grace periods of pods are left
+_LOOK: Final = 0.3  # while the contents are being deleted
+_LOOK_SLOW: Final = 5.0  # once only finalizers or terminating pods are left
 _NOT_SERVED: Final = (404, 405)  # the kind was removed after discovery
 
 
@@ -37,7 +37,7 @@ class Namespace(NamedTuple):
 
 
 class Definition(NamedTuple):
-    """Of a custom kind. Its name is the kind's plural and group."""
+    """A CustomResourceDefinition. Its name is the kind's plural and group."""
 
     namespace: str
     name: str
@@ -47,7 +47,7 @@ class Definition(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Namespace."""
+    """The key is the `/name` of a Namespace."""
     plan = Plan()
     found = views[Namespace].get("", split(key)[1])
     if found is None or found.deleted is None or "kubernetes" not in (found.finalizers or []):
@@ -134,7 +134,7 @@ def _established(row: Definition) -> bool:
 
 
 def _age(found: Namespace, now: datetime) -> float:
-    """Check often at first: most namespaces are empty within seconds."""
+    """Seconds since the deletion. Most namespaces are empty within seconds, so early checks are more frequent."""
     since = parse_time(found.deleted) if found.deleted else now
     return max(_LOOK, (now - since).total_seconds() / 4)
 

@@ -8,11 +8,10 @@
     pressures, network, unschedulable -> their NoSchedule taints
     labels kubernetes.io/os and /arch -> copied to their beta names
 
-Heartbeats are compared with this process's clock only through when a change of them was seen, as
-kube-controller-manager does: which time a node's clock shows does not matter. A node that was heard is looked at again
-after most of its grace period, not every few seconds, so that tens of thousands of nodes cost little; when its
-last heartbeat came is then told by how far its own clock went on between two of them. Source: kubernetes
-`pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
+A heartbeat is dated by when this process sees it change, as kube-controller-manager does: the node's own time does not
+matter. A healthy node is checked again after most of its grace period, not every few seconds, so that tens of thousands
+of nodes cost little. The time of its last heartbeat is then estimated from the difference between two of its
+timestamps. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
-_PERIOD: Final = 5.0  # seconds between looks at a node in trouble (kube-controller-manager's node-monitor-period)
+_PERIOD: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 _GRACE: Final = 50.0  # seconds without heartbeat
 # The part of the grace period between two checks. If a node's clock is set back, its last heartbeat is dated to the
@@ -89,13 +88,12 @@ class ZoneMember(NamedTuple):
 
 
 class Heard(NamedTuple):
-    """What is remembered about a node. signs: renewTime and lastHeartbeatTime. at: when the last sign arrived.
-    looked: the time of the last check."""
+    """The last observed heartbeat of a node."""
 
     uid: str
-    signs: tuple[str | None, str | None]
-    at: datetime
-    looked: datetime
+    signs: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
+    at: datetime  # when the heartbeat arrived
+    looked: datetime  # the time of the last check
 
 
 class Lease(NamedTuple):
@@ -116,7 +114,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Node."""
+    """The key is the `/name` of a Node."""
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     seen: dict[str, Heard] = views.memory.setdefault("heartbeats", {})
@@ -210,8 +208,8 @@ def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now:
 
 
 def _came(before: Heard, renewed: str | None, now: datetime) -> datetime:
-    """The time of a node's latest heartbeat: after the last check, by the difference between the heartbeats on the
-    node's own clock."""
+    """Estimate when the latest heartbeat arrived, from the interval between heartbeats on the node's own clock. The
+    result is never before the last check."""
     times = time_or_none(before.signs[0]), time_or_none(renewed)
     if times[0] is None or times[1] is None or times[0] == times[1]:
         return now
@@ -246,8 +244,8 @@ def _unknown(node: Node, now: datetime) -> list[Object]:
 
 
 def _taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
-    """The correct taints of the node; None if it already has them. Only this controller's own change. leave: if the
-    node is not ready, its pods must leave."""
+    """The node's desired taints, or None if it already has them. Taints set by others are kept.
+    leave: evict the pods if the node is not ready."""
     wanted: dict[tuple[str, str], Object] = {}
 
     def want(key: str, effect: str) -> None:

@@ -50,13 +50,13 @@ from knarr.kits.text.timestamps import format_time
 
 _PRE_RESIZE_CAPACITY: Final = "volume.alpha.kubernetes.io/pre-resize-capacity"
 _MIGRATED_TO: Final = "pv.kubernetes.io/migrated-to"
-_IN_TREE: Final = "kubernetes.io/"  # the prefix of provisioners that no external program may be
+_IN_TREE: Final = "kubernetes.io/"  # the prefix of in-tree provisioners, which external ones may not use
 _WITHOUT_VOLUME: Final = dict.fromkeys(("accessModes", "capacity", "currentVolumeAttributesClassName"))
 _RETRY_SECONDS: Final = 5.0
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a claim, or /name of a volume."""
+    """The key is the `namespace/name` of a claim, or /name of a volume."""
     binder = _Binder(views, now)
     namespace, name = split(key)
     if namespace:
@@ -137,7 +137,7 @@ class _Binder:
             self._bind(claim, volume)
 
     def _lose(self, claim: Claim, volume: Volume | None, reason: str, text: str) -> None:
-        """Only if the server agrees, because the view of volumes may be behind that of claims."""
+        """Mark the claim Lost if the server confirms it. The view of volumes may be behind that of claims."""
         if claim.phase == "Lost":
             return
         if name := claim.volume_name:
@@ -236,7 +236,7 @@ class _Binder:
             self.plan.events.append(_event(claim, "ExternalExpanding", text))
 
     def _sync_volume(self, volume: Volume) -> None:
-        """Everything but binding, which begins at the claim."""
+        """Reconcile a volume. Binding is not done here, because it starts from the claim."""
         if volume.name in self._taken:
             return
         claim = self._views[Claim].get(*volume.claim_key)
@@ -284,13 +284,13 @@ def _age(claim: Claim) -> tuple[str, str]:
 
 
 def _default_class(views: Views) -> Class | None:
-    """The newest one, and of equally new ones the first by name."""
+    """The newest default class. Ties are broken by name."""
     defaults = sorted((each for each in views[Class].all() if each.is_default), key=lambda each: each.name)
     return max(defaults, key=lambda each: each.created or "", default=None)
 
 
 def _status_changes(claim: Claim, volume: Volume) -> Object:
-    """What the status of a claim with this volume lacks."""
+    """The changes that a claim's status needs to match this volume."""
     changes: Object = {}
     if claim.access_modes != volume.get("accessModes"):
         changes["accessModes"] = volume.get("accessModes")

@@ -27,7 +27,7 @@ class Volume(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a volume."""
+    """The key is the `/name` of a volume."""
     volume = views[Volume].get(*split(key))
     if volume is None:
         return Plan()

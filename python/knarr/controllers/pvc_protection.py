@@ -65,7 +65,7 @@ def _row(pod: Object) -> Pod:
 
 
 def _unused(claims: list[Claim], pods: list[Pod]) -> list[Claim]:
-    """Only pods with a node count. A pod without one does not get one while its claim is being deleted."""
+    """The claims that no scheduled pod uses. An unscheduled pod gets no node while its claim is being deleted."""
     named, ephemeral = set(), set()
     for pod in pods:
         for volume in (pod.volumes or ()) if pod.node else ():

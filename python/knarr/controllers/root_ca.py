@@ -44,7 +44,7 @@ class ConfigMap(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Namespace."""
+    """The key is the `/name` of a Namespace."""
     plan = Plan()
     ca = views.settings.get("root_ca")
     namespace = views[Namespace].get("", split(key)[1])

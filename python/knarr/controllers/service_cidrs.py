@@ -18,9 +18,7 @@ from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 FINALIZER: Final = "networking.k8s.io/service-cidr-finalizer"
-_GRACE: Final = (
-    10.0  # a deleted range stays for this many seconds, because a Service may just be getting an address from it
-)
+_GRACE: Final = 10.0  # a Service may just be getting an address from a deleted range
 _READY: Final = "Kubernetes Service CIDR is ready"
 _HELD: Final = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR"
 
@@ -44,7 +42,7 @@ class Address(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a ServiceCIDR."""
+    """The key is the `/name` of a ServiceCIDR."""
     plan = Plan()
     found = views[Range].get("", split(key)[1])
     if found is None:

@@ -99,7 +99,7 @@ class Slice(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Service."""
+    """The key is the `namespace/name` of a Service."""
     plan = Plan()
     service = views[Service].get(*split(key))
     if service is None or not service.ours:
@@ -129,7 +129,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[list[Node], str]:
-    """Those that can balance the Service, and why the others cannot."""
+    """The nodes that can balance the Service, and why the others cannot."""
     if service.address and all(node.address != service.address for node in nodes):
         return [], f"no node has the address {service.address}"
     wanted, held = service.wanted, service.held

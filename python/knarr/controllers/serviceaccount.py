@@ -29,7 +29,7 @@ class ServiceAccount(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Namespace."""
+    """The key is the `/name` of a Namespace."""
     plan = Plan()
     namespace = views[Namespace].get("", split(key)[1])
     if namespace is None or namespace.phase == "Terminating":

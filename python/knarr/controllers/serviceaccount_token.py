@@ -50,7 +50,7 @@ class ServiceAccount(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Namespace."""
+    """The key is the `/name` of a Namespace."""
     plan = Plan()
     namespace = split(key)[1]
     secrets = [each for each in views[Secret].with_field("type", TYPE) if each.namespace == namespace and each.account]

@@ -37,7 +37,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Pod."""
+    """The key is the `namespace/name` of a Pod."""
     pod = views[Pod].get(*split(key))
     if pod is None or pod.disrupted != "True" or pod.reason == _BY_NODE:
         return Plan()
@@ -48,7 +48,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return Plan(requeue_after=left)
     body = {"status": {"conditions": [disruption_target(pod, "False", None, None, now)]}}
     where = (PODS, pod.namespace, pod.name, body, "status")
-    # With the revision, because a pod that was deleted meanwhile must keep the condition.
+    # Check the revision, because a pod that was deleted meanwhile must keep the condition.
     return Plan([Write("patch", *where, "strategic", uid=pod.uid, revision=pod.revision, missing_ok=True)])
 
 

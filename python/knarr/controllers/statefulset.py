@@ -48,21 +48,19 @@ _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the stat
 
 @dataclass(slots=True)
 class _Work:
-    """The state of one reconcile. kept, beyond: members within the set's ordinals, and those to remove, highest first.
-    owners: the patches of each member's claims. replaced: the member that is deleted for an update. group: that of the
-    writes that wait for the new pods. room: for how many more pods the plan may create objects."""
+    """The state of one reconcile."""
 
     views: Views
     plan: Plan
     found: StatefulSet
     now: datetime
-    kept: list[Member] = field(default_factory=list)
-    beyond: list[Member] = field(default_factory=list)
+    kept: list[Member] = field(default_factory=list)  # the members within the set's ordinals
+    beyond: list[Member] = field(default_factory=list)  # the members to remove, highest first
     templates: dict[str, dict[str, Any]] = field(default_factory=dict)
-    owners: dict[str, list[Write]] = field(default_factory=dict)
-    replaced: Member | None = None
-    group: int = _FIRST
-    room: int = 0
+    owners: dict[str, list[Write]] = field(default_factory=dict)  # the patches of each member's claims
+    replaced: Member | None = None  # the member that is deleted for an update
+    group: int = _FIRST  # the write group that waits for the new pods
+    room: int = 0  # how many more pods the plan may create
 
     def wait(self, pod: Pod) -> float | None:
         return available_in(pod.ready, pod.ready_since, self.found.min_ready, self.now)
@@ -76,7 +74,7 @@ class _Work:
         self.plan.requeue_after = seconds if earlier is None else min(earlier, seconds)
 
     def event(self, word: str, member: Member, error: str = "") -> Event:
-        """word: create, update or delete."""
+        """The event for a pod operation. `word` is create, update or delete."""
         found = self.found
         regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
         what = f"{word} Pod {member.name} in StatefulSet {found.name}"
@@ -108,7 +106,7 @@ class _Work:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a StatefulSet."""
+    """The key is the `namespace/name` of a StatefulSet."""
     plan = Plan()
     found = views[StatefulSet].get(*split(key))
     if found is None:
@@ -235,8 +233,8 @@ def _retain(work: _Work, member: Member, *, beyond: bool) -> None:
 
 
 def _create(work: _Work, missing: Sequence[Member]) -> None:
-    """In growing batches, each pod after its claims. A failure ends the plan, so the pods go last whose name is taken,
-    or whose claims a quota may refuse."""
+    """Create pods in growing batches, each after its claims. A failure ends the plan, so a pod goes last if its name is
+    taken or a quota may refuse its claims."""
     views, found = work.views, work.found
 
     def obstacles(member: Member) -> tuple[bool, bool]:
@@ -293,7 +291,7 @@ def _roll(work: _Work, update: str) -> None:
 
 
 def _write_status(work: _Work, current: str, newest: Newest) -> None:
-    """current: the revision before the running update, if there is one."""
+    """Plan the status write. current: the revision before the running update, if there is one."""
     found, before = work.found, work.found.status or {}
     pods = [(member, member.pod) for member in (*work.kept, *work.beyond) if member.pod is not None]
     ready = [pod for _, pod in pods if pod.phase == "Running" and pod.ready == "True"]

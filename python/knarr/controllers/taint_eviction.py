@@ -50,7 +50,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Node."""
+    """The key is the `/name` of a Node."""
     plan = Plan()
     node = views[Node].get("", split(key)[1])
     taints = [taint for taint in (node.taints if node else None) or () if taint.get("effect") == "NoExecute"]

@@ -28,7 +28,7 @@ class Finished(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a Job."""
+    """The key is the `namespace/name` of a Job."""
     plan = Plan()
     job = views[Finished].get(*split(key))
     if job is None or job.deleted is not None or job.keep is None:

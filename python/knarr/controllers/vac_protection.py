@@ -50,7 +50,7 @@ class Volume(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a class."""
+    """The key is the `/name` of a class."""
     found = views[Class].get(*split(key))
     if found is None:
         return Plan()

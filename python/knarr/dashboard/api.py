@@ -28,7 +28,7 @@ Query = Mapping[str, str]
 
 
 def _namespace(query: Query) -> str:
-    """Empty for all namespaces."""
+    """The requested namespace, or "" for all namespaces."""
     return path_segment("namespace", query["namespace"]) if query.get("namespace") else ""
 
 

@@ -22,7 +22,7 @@ def is_secret(resource: Resource) -> bool:
 
 
 def redacted(secret: Object) -> Object:
-    """All annotations are hidden too: kubectl and other tools keep a copy of the applied object in one."""
+    """Hide a Secret's values and annotations. kubectl and other tools copy the applied object into an annotation."""
 
     def hide(holder: Object, field: str) -> Object:
         return holder | {field: dict.fromkeys(holder[field], HIDDEN)} if holder.get(field) else holder

@@ -83,7 +83,7 @@ async def masters(http: HttpClient) -> list[Object]:
         return [{"name": each["addresses"][0], "role": "API server"} for each in endpoints]
     return [
         {
-            "name": each["name"] or "master",  # that of a `Cluster` has none
+            "name": each["name"] or "master",  # the master of a `Cluster` has no name
             "address": each["address"].rpartition(":")[0],
             "role": "leader" if each["leads"] else "follower" if each["voter"] else "learner",
             # a follower hears only from the leader
@@ -156,7 +156,8 @@ class Overview:
         }
 
     def _summarize(self) -> Object:
-        """The nodes are columns, which are short in JSON. Loads are percentages of what is allocatable."""
+        """Summarize the nodes by column, which keeps the JSON short. Loads are percentages of the allocatable
+        amount."""
         pods = [(node, pod_state(phase, ready)) for _, _, _, _, node, phase, ready in self._pods.rows()]
         active = Counter(node for node, phase in pods if phase not in ("Succeeded", "Failed"))
         usage = self._usage.value or {}

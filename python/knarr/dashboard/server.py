@@ -26,7 +26,7 @@ from knarr.dashboard.logs import Batches
 from knarr.dashboard.sources import as_api_error, error_json
 
 ADDRESS: Final = "127.0.0.1"
-# any port, because a tunnel of ssh may have another one
+# Any port is accepted, because an ssh tunnel may use a different one.
 _HOST: Final = re.compile(r"(127\.0\.0\.1|localhost|\[::1\])(:\d{1,5})?")
 _STATIC: Final = Path(__file__).with_name("static")
 _FILES: Final = {
@@ -49,7 +49,7 @@ _HEADERS: Final = {
 
 
 def _error(status: int, message: str, code: int | None = None) -> web.Response:
-    """code: that of the API server's response, or 0 if there was none."""
+    """An error response. code: that of the API server's response, or 0 if there was none."""
     body = {"code": status if code is None else code, "message": message}
     return web.json_response(body, status=status, headers=_HEADERS)
 
@@ -83,7 +83,7 @@ async def _handle(api: Api, token: str, request: web.BaseRequest) -> web.StreamR
 
 
 async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamResponse:
-    """JSON lines. An error is the last of them."""
+    """Stream the batches as JSON lines. An error becomes the last line."""
     response = web.StreamResponse(headers=_HEADERS | {"Content-Type": "application/x-ndjson"})
 
     async def send(records: list[dict[str, object]]) -> None:

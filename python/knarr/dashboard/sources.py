@@ -24,9 +24,9 @@ _FIRST_DATA_SECONDS: Final = 0.5  # how long a request waits for a new source
 
 
 class Source(Protocol):
-    """ready: set when there is something to show, which may be an error."""
+    """Data that a background task keeps current."""
 
-    ready: asyncio.Event
+    ready: asyncio.Event  # set when there is something to show, which may be an error
 
     async def run(self) -> None: ...
 
@@ -118,8 +118,7 @@ class Polled(Generic[T]):
 
 
 class Throttled(Generic[T]):
-    """A computed value. For the same key it is reused for a time in proportion to its cost, so a small cluster always
-    gets a current one."""
+    """Caches a value for a time in proportion to its cost, so that a small cluster always gets a current one."""
 
     def __init__(self) -> None:
         self._last: tuple[Hashable, float, T] | None = None

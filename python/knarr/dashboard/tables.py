@@ -31,19 +31,19 @@ Key = tuple[str, str]
 
 
 class Row(NamedTuple):
-    """text: the namespace and all cells in lower case, for filters."""
+    """A table row."""
 
     created: str
     cells: tuple[str, ...]
-    text: str
+    text: str  # the namespace and all cells in lower case, for filters
 
 
 @dataclass(frozen=True)
 class Ordering:
-    """words: a row must contain each of them, and none of those that begin with `!`. sort: the name of a column."""
+    """How to filter and sort rows."""
 
-    words: tuple[str, ...] = ()
-    sort: str = ""
+    words: tuple[str, ...] = ()  # a row must contain each of them, and none of those that begin with `!`
+    sort: str = ""  # the name of a column
     descending: bool = False
 
 
@@ -151,7 +151,7 @@ def _cell(value: object) -> str:
 
 @lru_cache(maxsize=4096)
 def _rank(cell: str) -> tuple[float, str]:
-    """Cells that begin with a number or a quantity by its value, then the others, with `node-2` before `node-10`."""
+    """Cells that begin with a number or quantity sort first, by value. The rest sort naturally: `node-2`, `node-10`."""
     padded = _DIGITS.sub(lambda digits: digits[0].zfill(12), cell.lower())
     try:
         return float(quantity(cell.partition(" ")[0])) if cell[:1] in "-0123456789" else float("inf"), padded

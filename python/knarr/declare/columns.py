@@ -10,9 +10,10 @@ from typing import Any
 class Column:
     """One column: a dotted `path`, or a `cell` (a named function in rust/knarr-kinds), which may use a path.
 
-    type: string, integer, number, boolean or date. priority: 0 always, 1 with `-o wide`. default: shown if `path` is
-    absent. A built-in kind's column without a description gets that of the field at `of`, or else at `path`. The
-    columns of custom kinds have a `json_path` instead.
+    type: string, integer, number, boolean or date.
+    priority: 0 always, 1 with `-o wide`.
+    default: shown if `path` is absent. A built-in kind's column without a description gets that of the field at `of`,
+    or else at `path`. The columns of custom kinds have a `json_path` instead.
     """
 
     name: str

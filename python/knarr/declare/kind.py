@@ -25,8 +25,9 @@ ALL_VERBS = ("create", "delete", "deletecollection", "get", "list", "patch", "up
 class TypeRules:
     """The rules and defaults of a type, for every kind that contains it.
 
-    name: the name that `apply` uses for the rules (`PodSpec`). type: the type's full name in the table, required if
-    there are defaults. uses: the TypeRules that its rules apply, or that belong to types below it.
+    name: the name that `apply` uses for the rules (`PodSpec`).
+    type: the type's full name in the table, required if there are defaults.
+    uses: the TypeRules that its rules apply, or that belong to types below it.
     """
 
     name: str
@@ -68,11 +69,13 @@ class Scale:
 @earlier_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Subresource:
-    """A subresource. verbs: without any, a built-in kind's subresource has those of Kubernetes, and its body. body:
-    group, version and kind of the body where that is not the parent's. changes: the fields that
-    an update through it may change, besides metadata (empty: all but the status; the status subresource: that).
-    prepare: steps before those rules. cold: a Python route answers.
-    """
+    """A subresource.
+    verbs: without any, a built-in kind's subresource has those of Kubernetes, and its body.
+    body: group, version and kind of the body where that is not the parent's.
+    changes: the fields that an update through it may change, besides metadata (empty: all but the status; the status
+    subresource: that).
+    prepare: steps before those rules.
+    cold: a Python route answers."""
 
     name: str
     verbs: tuple[str, ...] = ()
@@ -139,11 +142,12 @@ class Storage:
 
 @dataclass(frozen=True)
 class Custom:
-    """The schema of one version of a custom kind (`openAPIV3Schema`). All versions are added together. stored: objects
-    are stored in this version. served: clients may use it. defined_by: group, plural and name of the object that
-    defines the kind; once that is being deleted, no more objects are created. webhook: converts between the versions
-    (`spec.conversion.webhook`).
-    """
+    """The schema of one version of a custom kind (`openAPIV3Schema`). All versions are added together.
+    stored: objects are stored in this version.
+    served: clients may use it.
+    defined_by: group, plural and name of the object that defines the kind; once that is being deleted, no more objects
+    are created.
+    webhook: converts between the versions (`spec.conversion.webhook`)."""
 
     schema: Mapping[str, Any]
     stored: bool = True
@@ -177,12 +181,15 @@ class Kind:
     subresources, selectable fields, columns, hooks. `types` are the TypeRules that occur below it. Hooks are Python
     callables by step (`validateCreate` ...). Only kinds with a hook ever take the GIL.
 
-    behavior: special code for writes and deletions of the objects, by its name in rust/knarr-kinds. lifetime_seconds:
-    the objects are deleted this long after their last change; 0: never. returns_deleted: a delete returns the object
-    (Kubernetes' ReturnDeletedObject). protobuf: clients may use it for the objects. creates: a create is forwarded to
-    another kind's subresource (group, plural, subresource), and nothing is stored. renewed: the path of a time that
-    clients renew again and again; except for the rule about its format, no rule may depend on it. custom: the kind has
-    a schema instead of a type. deprecation: the warning for clients that use this version.
+    behavior: special code for writes and deletions of the objects, by its name in rust/knarr-kinds.
+    lifetime_seconds: the objects are deleted this long after their last change; 0: never.
+    returns_deleted: a delete returns the object (Kubernetes' ReturnDeletedObject).
+    protobuf: clients may use it for the objects.
+    creates: a create is forwarded to another kind's subresource (group, plural, subresource), and nothing is stored.
+    renewed: the path of a time that clients renew again and again; except for the rule about its format, no rule may
+    depend on it.
+    custom: the kind has a schema instead of a type.
+    deprecation: the warning for clients that use this version.
 
     graceful and allocations are short for the behaviors `pod` (deletion with a grace period) and `service` (cluster IPs
     and node ports are allocated). A kind has one behavior, so it cannot have both.

@@ -11,8 +11,9 @@ from typing import Any
 class Plugin:
     """A plugin of the core (rust/knarr-kinds), by its Kubernetes name.
 
-    resources: `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds. order: plugins run from low
-    to high. reads: the objects that it reads besides the request, for documentation and for the table of endpoints.
+    resources: `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds.
+    order: plugins run from low to high.
+    reads: the objects that it reads besides the request, for documentation and for the table of endpoints.
     optional: it runs only if the administrator enables it.
     """
 

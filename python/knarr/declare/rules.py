@@ -246,7 +246,7 @@ def same(place: str, other: str) -> Node:
 
 
 def count_of(fields: Sequence[str], low: int, high: int | None = None) -> Node:
-    """This number of the fields is not null."""
+    """Between `low` and `high` of the fields are not null."""
     return {"count": list(fields), "min": low} | ({} if high is None else {"max": high})
 
 
@@ -255,12 +255,12 @@ def entries(place: str, at_least: int) -> Node:
 
 
 def less(place: str, bound: int) -> Node:
-    """The number there (0 if absent) is less."""
+    """The number at `place` (0 if absent) is less than `bound`."""
     return {"less": bound, "at": place}
 
 
 def over(place: str, other: str) -> Node:
-    """The number here (0 if absent) is greater than that there."""
+    """The number at `place` (0 if absent) is greater than the one at `other`."""
     return {"over": other, "at": place}
 
 

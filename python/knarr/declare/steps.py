@@ -16,12 +16,12 @@ set_to = overwrite  # its name in the first release
 
 
 def clear(path: str, *, when: Node | None = None) -> Node:
-    """Remove."""
+    """Remove a field."""
     return node("step", "clear", path=path, when=when)
 
 
 def keep(path: str, *, when: Node | None = None) -> Node:
-    """The old object's value."""
+    """Keep the old object's value."""
     return node("step", "keep", path=path, when=when)
 
 

@@ -49,7 +49,7 @@ def _cannot_scale(inquiry: Inquiry, item: Object, entry: Object) -> Cause:
 
 
 async def _target_causes(inquiry: Inquiry, item: Object, *, follow: bool = False) -> list[Cause]:
-    """follow: also what is wrong with a target that exists."""
+    """Check that the scale target exists. With `follow`, also diagnose the target."""
     target, namespace = item["spec"]["scaleTargetRef"], ref_of(item).namespace
     group = (target.get("apiVersion") or "").rpartition("/")[0]
     for resource in (each.resource for each in await inquiry.reader.served()):

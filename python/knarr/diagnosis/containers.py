@@ -41,13 +41,13 @@ _STOPPED_CODES: Final = (0, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """A container of a pod that is being examined. is_init: it must end before the next one starts."""
+    """A container of a pod that is being examined."""
 
     inquiry: Inquiry
     pod: Object
     spec: Object
     status: Object
-    is_init: bool
+    is_init: bool  # it must end before the next one starts
 
     @property
     def name(self) -> str:
@@ -82,7 +82,7 @@ class Container:
 
 
 async def check_container(container: Container) -> list[Cause]:
-    """Empty if it is fine, or waits for something else in the pod."""
+    """The container's problems. There are none if it is healthy or waits for another part of the pod."""
     state, last = container.status.get("state") or {}, at(container.status, "lastState", "terminated")
     if (ended := state.get("terminated")) is not None:
         must_run = not container.is_init and container.pod["spec"].get("restartPolicy") == "Always"
@@ -142,7 +142,7 @@ async def _image(container: Container, reason: str, message: str) -> Cause:
 
 
 async def _ended(container: Container, ended: Object, severity: Severity) -> Cause:
-    """ended: the state `terminated` of its latest run that is over."""
+    """Explain why a container ended. `ended` is its latest `terminated` state."""
     inquiry, code, reason = container.inquiry, ended["exitCode"], ended.get("reason")
     previous = "terminated" not in container.status["state"]
     history = f"in pod {name_of(container.pod)}, it "
@@ -191,8 +191,8 @@ async def _out_of_memory(container: Container, severity: Severity, history: str)
 
 
 async def _stopped_by_node(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
-    """Only Events tell this from a crash. A node drops most repeated ones, so an earlier Event counts as well if the
-    exit code fits."""
+    """Detect that the node stopped the container. Only Events distinguish this from a crash. Nodes drop most repeated
+    Events, so an earlier one also counts if the exit code matches."""
     can_fail = any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle"))
     if not can_fail and ended["exitCode"] not in _STOPPED_CODES:
         return None
@@ -269,7 +269,7 @@ async def _running(container: Container, running: Object, last: Object | None) -
 
 
 def _probe_seconds(probe: Object) -> int:
-    """How long a container may take to pass it."""
+    """How long a container may take to pass the probe."""
     return int(probe.get("initialDelaySeconds", 0) + probe["periodSeconds"] * (probe["failureThreshold"] + 1))
 
 

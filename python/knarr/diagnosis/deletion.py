@@ -67,7 +67,7 @@ async def finalizers(inquiry: Inquiry, item: Object) -> list[Cause]:
 
 
 async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
-    """Only the Namespace itself, and what keeps it from being deleted."""
+    """Check the Namespace object and what blocks its deletion."""
     name, deleted = name_of(namespace), namespace["metadata"].get("deletionTimestamp")
     if not deleted:
         return Verdict("it is active")
@@ -92,7 +92,7 @@ async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
 
 
 async def _remaining(inquiry: Inquiry, namespace: str, message: str) -> list[Cause]:
-    """message: `Some resources are remaining: configmaps. has 1 resource instances, ...`"""
+    """Find the causes behind a message such as `Some resources are remaining: configmaps. has 1 resource instances`."""
     remaining = {each.rstrip(".") for each in re.findall(r"(\S+) has \d+ resource instances", message)}
     causes: list[Cause] = []
     for served in await inquiry.reader.served() if remaining else ():

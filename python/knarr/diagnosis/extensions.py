@@ -13,7 +13,7 @@ from knarr.diagnosis.wording import command
 
 
 async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
-    """A webhook has no status, so this can only find one that has nobody to respond."""
+    """A webhook has no status, so this only detects a missing or unready backend."""
     causes = [
         cause for each in configuration.get("webhooks") or () for cause in await _down(inquiry, configuration, each)
     ]
@@ -51,7 +51,7 @@ async def _down(inquiry: Inquiry, configuration: Object, webhook: Object) -> lis
 
 
 async def failing_webhook(inquiry: Inquiry, name: str, caller: ObjectRef, error: str) -> list[Cause]:
-    """For a request that failed calling a webhook. Empty if that webhook no longer rejects requests."""
+    """Explain a failed webhook call. Returns nothing if that webhook no longer rejects requests."""
     where, is_gone, target = caller, True, ""
     for resource in WEBHOOK_CONFIGURATIONS:
         configurations = await inquiry.reader.objects(resource)

@@ -28,8 +28,7 @@ _EVIDENCE_MAX: Final = 6
 
 @dataclass(eq=False, slots=True)
 class Cause:
-    """A `Finding` while it is collected. is_new: it was found for the first time, so it is worth a request for more
-    evidence. related: other causes that were found with that evidence."""
+    """A `Finding` while it is collected."""
 
     severity: Severity
     reason: str
@@ -39,8 +38,8 @@ class Cause:
     evidence: list[str]
     logs: list[str] = field(default_factory=list)
     affected: list[ObjectRef] = field(default_factory=list)
-    related: list[Cause] = field(default_factory=list)
-    is_new: bool = True
+    related: list[Cause] = field(default_factory=list)  # other causes that were found with that evidence
+    is_new: bool = True  # it was found for the first time, so it is worth a request for more evidence
 
     def finding(self) -> Finding:
         affected = sorted(self.affected, key=lambda each: each.kind == "Pod")
@@ -58,18 +57,18 @@ class Cause:
 
 
 class Verdict(NamedTuple):
-    """summary: the object's state in a few words. conclusive: if there is no cause, the object is healthy."""
+    """The result of a check."""
 
-    summary: str
+    summary: str  # the object's state in a few words
     causes: Sequence[Cause] = ()
-    conclusive: bool = True
+    conclusive: bool = True  # if there is no cause, the object is healthy
 
 
 Check = Callable[["Inquiry", Object], Awaitable[Verdict]]
 
 
 class Inquiry:
-    """now: seconds since 1970. examine: the check for any kind.
+    """The state of one diagnosis. now: seconds since 1970. examine: the check for any kind.
 
     checked: the kind of each examined object, by uid. judged: the uids of owners whose check has decided which of their
     Jobs and pods matter.
@@ -157,14 +156,14 @@ class Inquiry:
         return found
 
     def seconds_since(self, timestamp: Any) -> float:
-        """0 if there is no such time."""
+        """Seconds since a timestamp, or 0 if it is missing."""
         return max(self.now - (seconds_or_zero(timestamp) or self.now), 0)
 
     def age(self, timestamp: Any) -> str:
         return duration(self.seconds_since(timestamp))
 
     def ago(self, seconds: float) -> str:
-        """seconds: since 1970."""
+        """Format the age of a Unix time."""
         return f"{duration(max(self.now - seconds, 0))} ago"
 
     def waiting(self, since: Any, patience: float, then: Severity = "unknown") -> Severity:
@@ -177,7 +176,7 @@ def has_error(causes: Iterable[Cause]) -> bool:
 
 
 def only_warnings(causes: Iterable[Cause]) -> bool:
-    """Whether these leave it unexplained that something does not work."""
+    """Whether all causes are warnings, which cannot explain a failure."""
     return all(cause.severity == "warning" for cause in causes)
 
 

@@ -1,4 +1,4 @@
-"""Jobs and CronJobs. Failures that a later attempt or run has made up for are history."""
+"""Checks Jobs and CronJobs. A failure is ignored if a later attempt or run succeeded."""
 
 from __future__ import annotations
 

@@ -25,7 +25,6 @@ _PROBLEMS: Final = {
 
 
 def not_ready(inquiry: Inquiry, node: Object) -> list[Cause]:
-    """Empty if it is ready."""
     ready, name = condition(node, "Ready"), name_of(node)
     if ready.get("status") == "True":
         return []

@@ -31,7 +31,7 @@ def namespace_of(item: Object) -> str:
 
 
 def uid_of(item: Object) -> str:
-    """Objects of aggregated APIs may have none."""
+    """The object's uid, or a substitute, because objects of aggregated APIs may have none."""
     return str(item["metadata"].get("uid") or ref_of(item))
 
 
@@ -44,7 +44,7 @@ def ref_to(resource: Resource, name: str, namespace: str = "") -> ObjectRef:
 
 
 def title(item: Object) -> str:
-    """`Deployment web`"""
+    """The kind and name, such as `Deployment web`."""
     return f"{item['kind']} {name_of(item)}"
 
 

@@ -1,4 +1,4 @@
-"""What is remembered of each listed pod: little enough for a cluster with 100,000 of them."""
+"""A compact index of pods, small enough for a cluster with 100,000 of them."""
 
 from __future__ import annotations
 
@@ -24,23 +24,22 @@ _MIRROR: Final = "kubernetes.io/config.mirror"
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """owner: the uid of its controller. drained: whether a drain evicts it. ports: (name, number, protocol).
-    requests: as from `pod_total`. encoded: the whole object as JSON, if it shows any sign of trouble."""
+    """The summary of a listed pod."""
 
     namespace: str
     name: str
     uid: str
     labels: dict[str, str]
-    owner: str
+    owner: str  # the uid of its controller
     node: str
     phase: str
     ready: bool
     deleted: bool
-    drained: bool
-    ports: tuple[tuple[str, int, str], ...]
+    drained: bool  # whether a drain evicts it
+    ports: tuple[tuple[str, int, str], ...]  # (name, number, protocol)
     claims: tuple[str, ...]
-    requests: tuple[tuple[str, int], ...]
-    encoded: bytes
+    requests: tuple[tuple[str, int], ...]  # as from `pod_total`
+    encoded: bytes  # the whole object as JSON, if it shows any sign of trouble
 
     @property
     def ended(self) -> bool:
@@ -80,7 +79,7 @@ class PodIndex:
         self.pods.append(pod)
 
     def selected(self, namespace: str, selector: Object) -> list[Pod]:
-        """selector: a LabelSelector."""
+        """The pods that match a LabelSelector."""
         terms = list((selector.get("matchLabels") or {}).items()) or [("", "")]
         candidates = [self._by_label.get((namespace, key, value), []) for key, value in terms]
         return [pod for pod in min(candidates, key=len) if selects(selector, pod.labels)]
@@ -101,7 +100,7 @@ class PodIndex:
 
     @cached_property
     def _by_label(self) -> dict[tuple[str, str, str], list[Pod]]:
-        """By namespace, key and value. An empty key has all pods of the namespace."""
+        """Pods by namespace, label key and value. The empty key has all pods of the namespace."""
         groups = defaultdict(list)
         for pod in self.pods:
             for key, value in (("", ""), *pod.labels.items()):
@@ -125,7 +124,7 @@ class PodIndex:
 
 
 def has_restarted_recently(status: Object, now: float) -> bool:
-    """status: of a container."""
+    """Whether a container status shows a recent restart."""
     if not status.get("restartCount"):
         return False
     return now - seconds_or_zero(at(status, "lastState", "terminated", "finishedAt")) < RECENT_SECONDS

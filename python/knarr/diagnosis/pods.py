@@ -80,7 +80,7 @@ def _containers(inquiry: Inquiry, pod: Object) -> Iterator[Container]:
 
 
 async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """The status of a pod on such a node is out of date."""
+    """Check the pod's node. If it is gone or not ready, the pod's status is out of date."""
     name = pod["spec"]["nodeName"]
     node = await inquiry.reader.get(NODES, name)
     if node is MISSING:
@@ -92,7 +92,7 @@ async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 
 async def _not_ready(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
-    """No container explains it."""
+    """Explain why a pod is not ready although its containers show no problem."""
     where, name, ready = await inquiry.workload_of(pod), name_of(pod), condition(pod, "Ready")
     events = await inquiry.reader.events(pod)
     if not any("running" in (each.status.get("state") or ()) for each in containers):

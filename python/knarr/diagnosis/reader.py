@@ -42,17 +42,18 @@ _MESSAGE_MAX: Final = 4096  # characters of an Event that are searched; anybody 
 
 
 class Event(NamedTuple):
-    """time: when it last happened, in seconds since 1970. container: "" if it is about the whole object."""
+    """The summary of an Event."""
 
-    time: float
+    time: float  # when it last happened, in seconds since 1970
     warning: bool
     reason: str
     message: str
-    container: str
+    container: str  # "" if it is about the whole object
 
 
 class Reader:
-    """scope: the namespace of which everything is examined, "" for the cluster; None if only one object is."""
+    """Reads and caches objects. scope: the namespace of which everything is examined, "" for the cluster; None if only
+    one object is."""
 
     def __init__(self, http: HttpClient, now: float, scope: str | None) -> None:
         self.scope = scope
@@ -71,7 +72,7 @@ class Reader:
 
     @property
     def unchecked(self) -> list[str]:
-        """One sentence for each gap."""
+        """One sentence for each thing that could not be checked."""
         denied = [
             f"you may not {verb} {listed(resources, 12)}{where}" for (verb, where), resources in self._forbidden.items()
         ]
@@ -81,7 +82,7 @@ class Reader:
         self._notes[gap] = None
 
     def may_spend(self, details: str) -> bool:
-        """Whether one more of these is within the limit. details: the end of a sentence about them."""
+        """Count one costly request, and return whether it is within the limit. `details` describes its kind."""
         self._reads[details] += 1
         if self._reads[details] > _DETAILS_MAX:
             self.note(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
@@ -114,7 +115,7 @@ class Reader:
     async def get(
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
     ) -> Object | None:
-        """The object, or MISSING. metadata: no more is needed. optional: it is no gap if it cannot be read."""
+        """The object, or MISSING. `metadata` reads only that. With `optional`, a failed read is not reported."""
         if not is_name(name) or (resource.namespaced and not is_name(namespace)):
             return MISSING
         namespace = namespace if resource.namespaced else ""
@@ -142,7 +143,7 @@ class Reader:
         return found
 
     async def objects(self, resource: Resource, namespace: str = "", *, metadata: bool = False) -> list[Object] | None:
-        """All of a namespace, or with "" all."""
+        """The objects of a namespace, or of all namespaces if it is ""."""
         area = self._area(resource, namespace)
         if namespace and resource.namespaced and not area:
             return await self.grouped(resource, namespace, namespace_of, namespace)
@@ -207,11 +208,11 @@ class Reader:
     # ---- pods ----
 
     async def all_pods(self, namespace: str) -> PodIndex | None:
-        """It may have those of other namespaces, too."""
+        """An index of the namespace's pods. It may include those of other namespaces."""
         return await self._pod_index(self._area(PODS, namespace))
 
     async def pods(self, namespace: str, selector: Object) -> list[Pod] | None:
-        """selector: a LabelSelector."""
+        """The pods that match a LabelSelector."""
         labels = "" if self.covers(namespace) else selector_text(selector)
         index = await self._pod_index(self._area(PODS, namespace), labels)
         return None if index is None else index.selected(namespace, selector)
@@ -236,7 +237,7 @@ class Reader:
     # ---- Events ----
 
     async def events(self, item: Object) -> list[Event]:
-        """Those about an object, the latest first."""
+        """The Events about an object, the latest first."""
         namespace, kind = namespace_of(item), item["kind"]
         self._reads[EVENTS, kind] += 1
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
@@ -326,12 +327,12 @@ class Reader:
 
 
 def is_name(text: str) -> bool:
-    """Anything else would make the path of something other than one object."""
+    """Whether the text is safe to use as an object's name in a path."""
     return text not in ("", ".", "..") and "/" not in text and text.isprintable()
 
 
 def _trimmed(resource: Resource, item: Object) -> Object:
-    """Without what is large and never read. Of Secrets and ConfigMaps, only the names of the keys are kept."""
+    """Drop large fields that no check reads. Secrets and ConfigMaps keep only the names of their keys."""
     item["apiVersion"], item["kind"] = resource.api_version, resource.kind
     metadata = item["metadata"]
     metadata.pop("managedFields", None)

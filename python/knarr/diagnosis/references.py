@@ -16,12 +16,12 @@ from knarr.diagnosis.wording import listed
 
 
 class Reference(NamedTuple):
-    """key: "" for the whole object. use: who needs it, and for what."""
+    """A reference to a Secret or ConfigMap."""
 
     resource: Resource
     name: str
-    key: str
-    use: str
+    key: str  # "" for the whole object
+    use: str  # who needs it, and for what
 
 
 def of_environment(pod: Object, container: Object) -> Iterator[Reference]:
@@ -51,7 +51,7 @@ def of_volumes(pod: Object) -> Iterator[Reference]:
 
 
 async def broken(inquiry: Inquiry, pod: Object, references: Iterable[Reference], reports: list[str]) -> list[Cause]:
-    """reports: the node's messages, which stand in for the objects that the user may not read."""
+    """Find broken references. For objects that the user may not read, use the node's messages in `reports`."""
     namespace, causes = namespace_of(pod), []
     for reference in references:
         resource, name, key, use = reference

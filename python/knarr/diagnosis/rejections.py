@@ -18,7 +18,7 @@ from knarr.diagnosis.wording import command, listed
 
 
 async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
-    """For an owner that lacks pods or Jobs. A ReplicaSet's condition keeps the first error, so Events come first."""
+    """Explain why an owner lacks pods or Jobs. Events come first, as a ReplicaSet's condition keeps its first error."""
     events = (
         each for each in await inquiry.reader.events(owner) if each.reason in ("FailedCreate", "SuccessfulCreate")
     )
@@ -69,7 +69,7 @@ async def _rejected(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
 async def _quota_exceeded(
     inquiry: Inquiry, namespace: str, lacks: str, name: str, requested: str, used: str, limited: str
 ) -> Cause | None:
-    """None if the request fits by now. The last three are from the error: `cpu=1,memory=1Gi`."""
+    """Explain a quota error, unless the request fits by now. The amounts have the form `cpu=1,memory=1Gi`."""
     quota = await inquiry.reader.get(RESOURCE_QUOTAS, name, namespace)
     if quota is None:
         usage, hard = _amounts(used), _amounts(limited)

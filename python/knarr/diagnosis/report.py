@@ -35,8 +35,12 @@ class Finding:
     """One cause, however many objects it affects.
 
     severity: `warning` means that it works now, but is at risk; `progressing` that no fault shows yet; `unknown` that
-    something may be wrong, and the API does not tell. reason: a code for programs. object: where the cause is. logs:
-    a container's last lines. affected: the first 20, owners before their pods; affected_counts: all, by kind.
+    something may be wrong, and the API does not tell.
+    reason: a code for programs.
+    object: where the cause is.
+    logs: a container's last lines.
+    affected: the first 20, owners before their pods.
+    affected_counts: all, by kind.
     """
 
     severity: Severity
@@ -67,8 +71,9 @@ class Finding:
 class Diagnosis:
     """What is wrong, the worst first. `str()` gives the text of `knarr why`. No text has control characters.
 
-    subject: None for a namespace or, with namespace "", the cluster. checked: the number of examined objects, by
-    kind. unchecked: what could not be read; with any of that, the status is not `healthy`.
+    subject: None for a namespace or, with namespace "", the cluster.
+    checked: the number of examined objects, by kind.
+    unchecked: what could not be read; with any of that, the status is not `healthy`.
     """
 
     subject: ObjectRef | None

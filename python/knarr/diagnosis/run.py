@@ -141,7 +141,7 @@ async def _examine(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) -> list[Cause]:
-    """Leaves out what an owner has judged, such as the failed pods of a Job that has completed."""
+    """Check all objects of a kind, except those covered by an owner, such as the failed pods of a completed Job."""
     if resource == PODS:
         index = await inquiry.reader.all_pods(namespace)
         pods = index.pods if index else ()
@@ -157,7 +157,7 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
 
 
 async def _deleted_pod(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
-    """What Events and knarr's log store remember; None if that is nothing."""
+    """Explain a deleted pod from Events and stored logs. Returns None if there are neither."""
     events = await inquiry.reader.events_of_deleted_pod(pod.namespace, pod.name)
     logs = await inquiry.reader.stored_log(pod.namespace, pod=pod.name)
     if not events and not logs:

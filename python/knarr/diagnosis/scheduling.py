@@ -42,11 +42,11 @@ _OBSTACLES: Final = (
 
 
 class _Nodes(NamedTuple):
-    """The nodes by what a pod's own spec says. selected: by nodeSelector and affinity. allowed: also by taints."""
+    """The nodes by what a pod's own spec says."""
 
     all: list[Object]
-    selected: list[Object]
-    allowed: list[Object]
+    selected: list[Object]  # by nodeSelector and affinity
+    allowed: list[Object]  # also by taints
 
 
 async def unscheduled(inquiry: Inquiry, pod: Object) -> list[Cause]:
@@ -172,7 +172,7 @@ def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:
 
 
 async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int], nodes: _Nodes) -> None:
-    """By how much the pod misses the node that comes closest."""
+    """Add to the cause how much of a resource the best node lacks."""
     needed = {name: value for name, value in requests.items() if value} | {"pods": 1}
     capacity = {name_of(node): {name: _allocatable(node, name) for name in needed} for node in nodes.allowed}
     which = "node" if len(nodes.allowed) == len(nodes.all) else "eligible node"

@@ -35,7 +35,7 @@ def _service_of(endpoint_slice: Object) -> str:
 
 
 async def ready_endpoints(inquiry: Inquiry, service: Object) -> int | None:
-    """Of the address family that has most."""
+    """The number of ready endpoints in the address family that has the most."""
     name = name_of(service)
     slices = await inquiry.reader.grouped(
         ENDPOINT_SLICES, namespace_of(service), _service_of, name, f"{_SERVICE_NAME}={name}"
@@ -107,7 +107,7 @@ async def _no_pods(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[
 
 
 def _port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
-    """A name must be declared. A number need not be, so a mismatch is only a suspicion."""
+    """Check the target ports. Pods must declare named ports but not numbered ones, so those may be fine."""
     declared = sorted({port for pod in pods for port in pod.ports})
     ports = [f"{number}/{protocol}{f' ({name})' if name else ''}" for name, number, protocol in declared]
     evidence = f"its pods declare {listed(ports)}" if ports else "its pods declare no ports"
@@ -138,7 +138,7 @@ async def _load_balancer(inquiry: Inquiry, service: Object) -> list[Cause]:
 
 
 async def backend_causes(inquiry: Inquiry, namespace: str, name: str, port: int | str | None, use: str) -> list[Cause]:
-    """What is wrong with a Service that another object sends requests to. use: says which."""
+    """Diagnose a Service that another object sends requests to. `use` describes that object."""
     service = await inquiry.reader.get(SERVICES, name, namespace)
     if service is None:
         return []

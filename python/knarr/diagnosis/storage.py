@@ -36,7 +36,7 @@ async def check_claim(inquiry: Inquiry, claim: Object) -> Verdict:
 
 
 async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
-    """None if it waits for a pod, as its class demands."""
+    """Explain why a claim is unbound. Returns None if its class makes it wait for a pod."""
     spec, where, reader = claim["spec"], ref_of(claim), inquiry.reader
     class_name, volume, created = (
         spec.get("storageClassName"),

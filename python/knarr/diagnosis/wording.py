@@ -58,7 +58,7 @@ def listed(names: Iterable[str], most: int = 5, total: int = 0) -> str:
 
 
 def amount(resource: str, value: int) -> str:
-    """value: as from `pod_total`. Bytes are rounded to a tenth of the unit."""
+    """Format a value from `pod_total`. Bytes are rounded to a tenth of the unit."""
     if resource == "cpu":
         return f"{value}m" if value % 1000 else str(value // 1000)
     if resource in ("memory", "ephemeral-storage") or resource.startswith("hugepages-"):

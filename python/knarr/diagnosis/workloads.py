@@ -67,7 +67,7 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def check_replica_set(inquiry: Inquiry, item: Object) -> Verdict:
-    """Or a ReplicationController."""
+    """Check a ReplicaSet or a ReplicationController."""
     causes = await _pod_causes(inquiry, item, await pods_of(inquiry, item, {uid_of(item)}))
     if condition(item, "ReplicaFailure", "True"):
         causes += await creation_causes(inquiry, item)

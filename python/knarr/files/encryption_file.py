@@ -34,7 +34,7 @@ _SHAPE: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Key:
-    """name: only a label in the file. Stored values name a key by its id."""
+    """An encryption key. name: only a label in the file. Stored values name a key by its id."""
 
     secret: bytes = field(repr=False)
     name: str = field(default="", compare=False)
@@ -97,7 +97,7 @@ class KeyFile:
         return keys
 
     def add(self, keys: Sequence[Key]) -> None:
-        """Save keys behind those that are there."""
+        """Append keys to the file."""
         known = self.load()
         if not set(keys) <= set(known):
             self._write([*known, *keys])

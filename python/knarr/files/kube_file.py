@@ -62,12 +62,12 @@ class KubeFile:
     value: dict[str, Any]
 
     def error(self, steps: Steps, problem: str) -> KubeFileError:
-        """steps: the way to the field, such as ("rules", 0, "level")."""
+        """An error at a field. `steps` is its path, such as ("rules", 0, "level")."""
         field = "".join(f"[{step}]" if isinstance(step, int) else f".{step}" for step in steps).removeprefix(".")
         return KubeFileError(f"{self.path}, line {self.root.line_of(steps)}: {field}{': ' if field else ''}{problem}")
 
     def located(self, message: str) -> KubeFileError:
-        """message: `rules[0].level: ...`"""
+        """An error at the field that the message begins with, as in `rules[0].level: ...`."""
         return KubeFileError(f"{self.path}, line {self.root.line_of(steps_of(message))}: {message}")
 
     def check(self, steps: Steps, shape: object) -> Any:
@@ -150,7 +150,7 @@ def content_of(path: str) -> bytes:
 
 
 def steps_of(message: str) -> Steps:
-    """The way to the field that a message such as `rules[0].level: ...` begins with."""
+    """The path of the field that a message such as `rules[0].level: ...` begins with."""
     return tuple(name or int(index) for index, name in re.findall(r"\[(\d+)\]|([^.\[]+)", message.partition(": ")[0]))
 
 

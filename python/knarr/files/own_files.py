@@ -45,7 +45,8 @@ def syntax_trees(data: bytes) -> list[YamlNode]:
     except UnicodeDecodeError as error:
         raise FileError(data.count(b"\n", 0, error.start) + 1, "this is not UTF-8 text") from None
     except ValueError as error:
-        before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())  # from a web page; noticed only lines later
+        # Pasted from a web page; the parser fails later.
+        before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())
         if space:
             raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
         raise _located(error) from None
@@ -63,12 +64,11 @@ def is_null(node: YamlNode) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Builder:
-    """Converts a syntax tree to lists and `Fields`. on_duplicate(key, line): if it returns, the last value counts.
-    last_merge_wins: among several `<<` in one mapping."""
+    """Converts a syntax tree to lists and `Fields`. on_duplicate(key, line): if it returns, the last value counts."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
     on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
-    last_merge_wins: bool = False
+    last_merge_wins: bool = False  # among several `<<` in one mapping
 
     def build(self, root: YamlNode) -> Any:
         """Raises FileError."""

@@ -45,6 +45,6 @@ def configured(
 
 
 def _located(root: YamlNode, problem: str) -> FileError:
-    """problem: `profiles[0].plugins: ...`"""
+    """Add the line number to a problem such as `profiles[0].plugins: ...`."""
     problem = _NOT_A_WEIGHT.sub(r"\1: must be a whole number, without quotes", problem)
     return FileError(root.line_of(steps_of(problem)), problem)

@@ -12,12 +12,12 @@ _ahead = timedelta()
 
 
 def now() -> datetime:
-    """In UTC."""
+    """The current time in UTC."""
     return datetime.now(UTC) + _ahead
 
 
 def ahead() -> float:
-    """Seconds."""
+    """How many seconds the clock has been advanced."""
     return _ahead.total_seconds()
 
 

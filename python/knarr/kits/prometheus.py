@@ -12,19 +12,19 @@ from typing import Final, Literal, NamedTuple
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 DEFAULT_BUCKETS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 SERIES_MAX: Final = 256
-"""Of one metric. Beyond this, values are recorded in one series with empty labels."""
+"""The most series of one metric. Further values are recorded in one series with empty labels."""
 
 Labels = Mapping[str, str]
 Type = Literal["counter", "gauge", "histogram"]
 
 
 class Sample(NamedTuple):
-    """at: nanoseconds since the epoch, 0 for none. suffix: follows the name of a histogram."""
+    """One value of a series."""
 
     labels: Labels
     value: float
-    at: int = 0
-    suffix: str = ""
+    at: int = 0  # nanoseconds since the epoch, 0 for none
+    suffix: str = ""  # follows the name of a histogram
 
 
 class Family(NamedTuple):
@@ -82,7 +82,7 @@ class Histogram(_Metric):
     """bounds: ascending, without infinity."""
 
     def __init__(self, name: str, help: str, bounds: Sequence[float], *labels: str) -> None:
-        super().__init__(name, help, labels, len(bounds) + 2)  # then the bucket without a bound, and the sum
+        super().__init__(name, help, labels, len(bounds) + 2)  # two more for the +Inf bucket and the sum
         self._bounds = bounds
 
     def observe(self, value: float, *values: str) -> None:

@@ -20,9 +20,9 @@ _REPLACED = (FileNotFoundError, NotADirectoryError)
 
 
 class Entry(NamedTuple):
-    """parent: a descriptor of its directory, valid until the walk continues."""
+    """An entry of a directory tree."""
 
-    parent: int
+    parent: int  # a descriptor of its directory, valid until the walk continues
     name: str
     status: os.stat_result
 

@@ -15,8 +15,10 @@ class Command:
     `api-resources`). A folder is a command with commands of its own, such as `rollout status`; its `__init__.py` has a
     COMMAND, too.
 
-    usage: the words that follow the command. help: the first sentence appears in the list of commands. run: gets the
-    session and the command line; it raises CommandError, ApiError or Exit. None: a folder that only has commands.
+    usage: the words that follow the command.
+    help: the first sentence appears in the list of commands.
+    run: gets the session and the command line; it raises CommandError, ApiError or Exit. None: a folder that only has
+    commands.
     aliases: other names for it.
     """
 

@@ -59,8 +59,8 @@ _ENTRIES: Final = {
 def answer(
     words: Sequence[str], path: Sequence[str], flags: Sequence[Flag], make: Callable[[Line], Session]
 ) -> tuple[list[tuple[str, str]], bool]:
-    """words: behind the command; the last one is not complete yet. path: the command's name, `rollout`, `status`. Also
-    returns whether the name of a file may follow."""
+    """The candidates for the last of `words`, and whether a file name may follow.
+    path: the command's name, such as `rollout`, `status`."""
     *before, current = words
     flags = [*flags, *(each for each in GLOBAL if all(own.name != each.name for own in flags))]
     flag, prefix = _open_flag(flags, before, current)
@@ -132,7 +132,7 @@ def _kinds(session: Session) -> Iterator[tuple[str, str]]:
 
 
 def _names(session: Session, kind: str, known: Sequence[str] = ()) -> Iterator[tuple[str, str]]:
-    """known: those that the command line has already."""
+    """The names of a kind's objects, except those already on the command line (`known`)."""
     served = session.kind(kind)
     place = Place(served, session.namespace if served.resource.namespaced else "")
     for item in session.get(place.path(), accept=_METADATA)["items"] or []:

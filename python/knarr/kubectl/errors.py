@@ -43,7 +43,7 @@ class Exit(Exception):
 
 
 class Several(Exception):
-    """Errors of different objects. The command has gone on after each."""
+    """The errors of several objects. The command continued after each."""
 
     def __init__(self, errors: Sequence[Exception]) -> None:
         super().__init__(errors)
@@ -89,7 +89,7 @@ def _one(error: Exception) -> str:
 
 
 def open_failure(error: OSError) -> str:
-    """In Go's words."""
+    """The message that Go prints when it cannot open a file."""
     return f"open {error.filename}: {(error.strerror or '').lower()}"
 
 

@@ -23,9 +23,11 @@ class Flag:
     """One flag.
 
     default: its type says how a value is read: str, bool, int, float (a duration in seconds, given as `1m30s`), or a
-    tuple of str, for which the flag may be repeated. commas: one value of such a flag may have several parts. bare: the
-    value if the flag has none (`--cascade`); then a value must follow a `=`. A bool's is True. required: the command
-    refuses to run without it. unsupported: why any value but the default is rejected.
+    tuple of str, for which the flag may be repeated.
+    commas: one value of such a flag may have several parts.
+    bare: the value if the flag has none (`--cascade`); then a value must follow a `=`. A bool's is True.
+    required: the command refuses to run without it.
+    unsupported: why any value but the default is rejected.
     """
 
     name: str
@@ -113,13 +115,12 @@ class Flags:
 
 @dataclass(frozen=True, slots=True)
 class Line:
-    """A command line. words: everything that is not a flag. dash: how many of them stood before a `--`; None: there was
-    none. command: as the user called it (`kubectl create job`)."""
+    """A command line."""
 
     flags: Flags
-    words: list[str]
-    dash: int | None = None
-    command: str = ""
+    words: list[str]  # everything that is not a flag
+    dash: int | None = None  # how many of them stood before a `--`; None: there was none
+    command: str = ""  # as the user called it (`kubectl create job`)
 
     @property
     def before_dash(self) -> list[str]:

@@ -28,11 +28,11 @@ _FIELDS: Final = {
 
 
 class Alias(NamedTuple):
-    """before, after: arguments around those of the user."""
+    """An alias for a command."""
 
     command: str
-    before: Sequence[str]
-    after: Sequence[str]
+    before: Sequence[str]  # arguments to prepend to the user's
+    after: Sequence[str]  # arguments to append
     options: Options
 
 

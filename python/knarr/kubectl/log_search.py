@@ -117,7 +117,7 @@ def _query(session: Session, line: Line) -> LogQuery:
 
 
 def escape(text: str) -> str:
-    """For a terminal, which would obey the control characters in it."""
+    """Escape control characters, which a terminal would interpret."""
     return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
 
 

@@ -18,7 +18,7 @@ from knarr.cluster.refusal import Refusal
 
 _FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS: Final = 100  # requests and watches per connection
-_SHARE: Final = 0.75  # of the files that may be open: the server's limit is often the same, and it has files too
+_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
 _FULL: Final = 0.95  # of all cores
 _LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
 

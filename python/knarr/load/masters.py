@@ -19,8 +19,8 @@ _PROBE_SECONDS: Final = 5.0
 
 
 async def with_all_masters(client: HttpClient, connection: Connection, elsewhere: bool) -> Connection:
-    """The connection with all masters as its servers. It stays as it is unless several of them accept its
-    credentials, which a load balancer may prevent. elsewhere: they may be on other machines."""
+    """Add all masters to the connection if several accept its credentials, which a load balancer may prevent.
+    elsewhere: include masters on other machines."""
     listed = await _listed(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]
     allowed = [master for master in each if elsewhere or is_here(master)]

@@ -51,10 +51,10 @@ AGENT_WATCHES: Final = (
     "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys",
     "/apis/networking.k8s.io/v1/networkpolicies",
 )
-"""The same for knarr's agent, while the cluster has no NetworkPolicy and its pods name no ConfigMap or Secret."""
+"""The watches of knarr's agent, if there is no NetworkPolicy and its pods use no ConfigMap or Secret."""
 
 _AGENT: Final = {"status": {"nodeInfo": {"containerRuntimeVersion": "hollow:agent"}}}
-"""Unlike one with `hollow://`, such a Node gets a pod range. It has no address, so real nodes get no route to it."""
+"""This runtime name gets the Node a pod range. It has no address, so real nodes get no route to it."""
 
 _PLATFORM: Final = {
     f"{domain}kubernetes.io/{key}": value
@@ -65,9 +65,14 @@ _PLATFORM: Final = {
 
 
 class HollowNodes:
-    """client: provides the server and user. prefix: of the nodes' names. pod_start: seconds from a pod's binding until
-    it is Ready. renewal: seconds between two renewals of a Lease. watches: per node, including the one for its pods.
-    connections: for all nodes, which share them if there are more nodes. labels: for Nodes and Leases.
+    """A set of simulated nodes.
+    client: provides the server and user.
+    prefix: of the nodes' names.
+    pod_start: seconds from a pod's binding until it is Ready.
+    renewal: seconds between two renewals of a Lease.
+    watches: per node, including the one for its pods.
+    connections: for all nodes, which share them if there are more nodes.
+    labels: for Nodes and Leases.
     agent: they have the watches of knarr's agent instead, and pod ranges."""
 
     def __init__(

@@ -25,17 +25,17 @@ Scale = Callable[[float], float]
 
 
 class Series(NamedTuple):
-    """points: (second, value), or None for the value if requests failed. limit: what its values should not exceed."""
+    """One line of a plot."""
 
     name: str
-    points: list[tuple[float, float | None]]
-    limit: float | None = None
+    points: list[tuple[float, float | None]]  # (second, value), or None for the value if requests failed
+    limit: float | None = None  # what its values should not exceed
 
 
 def plot(
     result: Result, series: Sequence[Series], unit: str, *, logarithmic: bool = False, among: Sequence[Series] = ()
 ) -> str:
-    """among: the series of all plots that have the same axes and colors as this one."""
+    """Draw the series as SVG. among: the series of all plots that have the same axes and colors as this one."""
     among = among or series
     names = list(dict.fromkeys(each.name for each in among))
     limits = sorted({each.limit for each in series if each.limit})

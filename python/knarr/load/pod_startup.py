@@ -21,11 +21,11 @@ class Starts:
         self._recorder = recorder
         self._given = given
         self._sent: dict[str, float] = {}  # from time.monotonic(), like all times here
-        # the watch was faster than the response to the creation; None: and the pod is already gone
+        # Pods that the watch showed before their create request returned. None means already deleted.
         self._early: dict[str, float | None] = {}
 
     def created(self, key: str, at: float) -> None:
-        """key: NAMESPACE/NAME. at: when the creation was sent."""
+        """Record a pod's creation. key: NAMESPACE/NAME. at: when the creation was sent."""
         if key not in self._early:
             self._sent[key] = at
         elif (ready := self._early.pop(key)) is not None:

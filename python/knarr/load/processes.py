@@ -33,19 +33,19 @@ Endpoint = tuple[IPv4Address | IPv6Address, int]
 
 
 class Found(NamedTuple):
-    """role: `server`, `kube-apiserver` etc.; the name of the program for an unknown one."""
+    """A control plane process."""
 
-    role: str
+    role: str  # `server`, `kube-apiserver` etc.; the name of the program for an unknown one
     pid: int
 
 
 class _Socket(NamedTuple):
-    """A row of /proc/PID/net/tcp. link: what a file descriptor for it links to."""
+    """A row of /proc/PID/net/tcp."""
 
     local: Endpoint
     remote: Endpoint
     listens: bool
-    link: str
+    link: str  # what a file descriptor for it links to
 
 
 def _command_line(pid: int) -> list[str]:

@@ -17,11 +17,11 @@ from knarr.load.nodes import HollowNodes
 from knarr.load.steps import Say, Steps
 
 _LEASE_NAMESPACE: Final = "kube-node-lease"
-_STILL_MAX: Final = 120.0  # give up after this many seconds without progress
-_SILENCE_MAX: Final = 30.0  # give up after this many seconds without a response
-_LOOK: Final = 0.2  # seconds
+_STILL_MAX: Final = 120.0  # the longest time without progress
+_SILENCE_MAX: Final = 30.0  # the longest time without a response
+_LOOK: Final = 0.2
 _TOGETHER: Final = 64
-_TELL: Final = 5.0  # seconds between two progress messages
+_TELL: Final = 5.0
 _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 
 
@@ -82,7 +82,7 @@ async def _sweep_all(client: HttpClient, steps: Steps, resource: Resource, names
 
 
 async def _sweep(client: HttpClient, selector: str, resource: Resource, namespace: str) -> int:
-    """How many were there."""
+    """Delete the matching objects, and return how many there were."""
     found = await client.list(resource, namespace, label_selector=selector)
     items = found.get("items") or []
     fresh = [item["metadata"]["name"] for item in items if not item["metadata"].get("deletionTimestamp")]

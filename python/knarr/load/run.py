@@ -38,16 +38,16 @@ from knarr.values import merged
 
 _NODE: Final = {"status": {"capacity": {"cpu": "256", "memory": "2Ti", "pods": "1000"}}}
 _READY_MAX: Final = 60.0  # maximum seconds without progress, for nodes and for the ServiceAccounts of namespaces
-_LOOK: Final = 0.1  # seconds
-_TELL: Final = 2.0  # seconds between two progress messages
+_LOOK: Final = 0.1
+_TELL: Final = 2.0
 
 
 async def run(
     scenario: Scenario, connection: Connection, say: Say, show: Callable[[Result], None], elsewhere: bool = False
 ) -> None:
-    """show: called with the result, in the form of `-o json`, before the run's objects are removed, also if a step
-    after the first one has failed. Raises Refusal after everything is removed. SIGINT and SIGTERM end the run early.
-    elsewhere: hollow nodes may also use masters on other machines."""
+    """Run a scenario. show: called with the result, in the form of `-o json`, before the run's objects are removed,
+    also if a step after the first one has failed. Raises Refusal after everything is removed. SIGINT and SIGTERM end
+    the run early. elsewhere: hollow nodes may also use masters on other machines."""
     watches = sum(step.count for step in scenario.every() if isinstance(step, Watch))
     shared = connections(scenario.nodes, scenario.watches, watches)
     async with HttpClient(connection, user_agent="knarr-load") as client:
@@ -60,7 +60,8 @@ async def run(
 
 class _Run:
     def __init__(self, scenario: Scenario, client: HttpClient, of_nodes: HttpClient, shared: int, say: Say) -> None:
-        """of_nodes: the client of the hollow nodes. shared: the number of connections for all nodes."""
+        """The state of one run. of_nodes: the client of the hollow nodes. shared: the number of connections for all
+        nodes."""
         self._scenario = scenario
         self._client = client
         self._say = say

@@ -146,22 +146,19 @@ _STEPS: Final[dict[str, type[Single]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """nodes: the number of hollow nodes; 0: use the cluster's own. pod_start: seconds that a hollow node takes to start
-    a pod. renewal: seconds between two renewals of a Lease. watches: per node. node: changes to the default Node.
-    profile: whose watches the nodes hold. namespace: a name, or the metadata of one. script: the steps of a Python
-    scenario."""
+    """A validated scenario."""
 
     name: str
     reader: Reader
     steps: tuple[Step, ...] = ()
-    script: Callable[[Any], Awaitable[None]] | None = None
-    nodes: int = 10
-    pod_start: float = 0.5
-    renewal: float = 10.0
-    watches: int = 18
-    profile: str = "kubelet"
-    node: Object = dataclasses.field(default_factory=dict)
-    namespace: str | Object = ""
+    script: Callable[[Any], Awaitable[None]] | None = None  # the steps of a Python scenario
+    nodes: int = 10  # the number of hollow nodes; 0: use the cluster's own
+    pod_start: float = 0.5  # seconds that a hollow node takes to start a pod
+    renewal: float = 10.0  # seconds between two renewals of a Lease
+    watches: int = 18  # per node
+    profile: str = "kubelet"  # whose watches the nodes hold
+    node: Object = dataclasses.field(default_factory=dict)  # changes to the default Node
+    namespace: str | Object = ""  # a name, or the metadata of one
     namespaces: int = 1
 
     def every(self) -> list[Single]:
@@ -178,8 +175,8 @@ def shipped() -> list[str]:
 
 
 def find(word: str, given: Mapping[str, float | str]) -> Scenario:
-    """word: the name of an included scenario, or a file. given: nodes, rate, duration, count from the command line.
-    Raises Refusal, OSError."""
+    """Load a scenario. word: the name of an included scenario, or a file. given: nodes, rate, duration, count from the
+    command line. Raises Refusal, OSError."""
     path = SHIPPED / f"{word}.yaml" if word in shipped() else Path(word)
     if not path.exists():
         raise Refusal(

@@ -25,7 +25,7 @@ Histograms = dict[Call, dict[float, float]]
 
 
 class Metrics:
-    """One look at /metrics."""
+    """One scrape of /metrics."""
 
     def __init__(self, text: str) -> None:
         wanted = next((name for name in _NAMES if f"\n{name}{{" in text), _NAMES[0])

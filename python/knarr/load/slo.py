@@ -21,12 +21,11 @@ FAILED: Final = math.inf
 
 
 class Call(NamedTuple):
-    """A group of measurements. verb: create, update, patch, delete, get, list, watch, or start (a pod, from its
-    creation until Ready). scope: one object (resource), a namespace, or the cluster."""
+    """A group of measurements."""
 
-    verb: str
+    verb: str  # create, update, patch, delete, get, list, watch, or start (a pod, from its creation until Ready)
     resource: str
-    scope: str = "resource"
+    scope: str = "resource"  # one object (resource), a namespace, or the cluster
 
 
 def limit(call: Call) -> float | None:

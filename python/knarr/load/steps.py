@@ -38,8 +38,8 @@ from knarr.sdk.kinds import Kinds
 LABEL: Final = "knarr.dev/load"
 _SILENCE_MAX: Final = 10.0  # seconds that a server may be away before the run gives up
 _OUTAGE_MAX: Final = 60.0  # the same once the run itself has caused a fault
-_LOOK: Final = 0.05  # seconds between two checks of running requests
-_DRAIN: Final = 0.25  # seconds between two checks of the background activity
+_LOOK: Final = 0.05  # between checks of running requests
+_DRAIN: Final = 0.25  # between checks of the background activity
 _MERGE: Final = "application/merge-patch+json"
 _MISTAKES: Final = (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, Unauthorized)
 """Errors that require a change of the scenario, not of the server."""
@@ -50,7 +50,7 @@ Say = Callable[[str], None]
 
 
 class TimeUp(Exception):
-    """The server was too slow for a `wait`: the run ends, and is judged. The text says what is missing."""
+    """A `wait` step timed out. The run ends and is evaluated. The message says what is missing."""
 
 
 class Progress:
@@ -72,15 +72,16 @@ class Progress:
 
 @dataclass
 class Made:
-    """The objects from one template. revisions: the last written ones, by number."""
+    """The objects from one template."""
 
     resource: Resource
     name: str
-    revisions: dict[int, int] = field(default_factory=dict)
+    revisions: dict[int, int] = field(default_factory=dict)  # the last written ones, by number
 
 
 class Steps:
-    """run: the label's value. namespaces: where objects are created, in turn. nodes: the run's own, or None."""
+    """Runs steps. run: the label's value. namespaces: where objects are created, in turn. nodes: the run's own, or
+    None."""
 
     def __init__(
         self, client: HttpClient, run: str, namespaces: list[str], nodes: HollowNodes | None, pod_start: float, say: Say
@@ -153,7 +154,7 @@ class Steps:
             self._take()
 
     def _take(self) -> None:
-        """Process what nodes, watches and pods have done by themselves."""
+        """Collect the measurements of the background activity of nodes, watches and pods."""
         if self._starts is not None:
             self._starts.look()
         several = [(watches.take(), call) for watches, call in self._held]
@@ -409,7 +410,7 @@ def _times(step: words.Churn | words.List) -> int:
 
 
 def labelled(item: Object, run: str, *, hollow: bool) -> Object:
-    """With the run's label, also on pods of templates. hollow: allow only the run's own nodes."""
+    """Add the run's label to an object and its pod template. With `hollow`, allow only the run's own nodes."""
     metadata = dict(item.get("metadata") or {})
     made = item | {"metadata": metadata | {"labels": {**(metadata.get("labels") or {}), LABEL: run}}}
     spec = made.get("spec")

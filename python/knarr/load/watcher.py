@@ -14,8 +14,8 @@ from knarr.load.processes import Found, Meter, control_plane
 from knarr.load.report import HARNESS
 from knarr.load.slo import Recorder
 
-_LOOK: Final = 1.0  # seconds
-_ASK: Final = 5.0  # seconds between two reads of /metrics, if the processes are not on this machine
+_LOOK: Final = 1.0
+_ASK: Final = 5.0  # used if the processes are not on this machine
 _HARNESS: Final = Found(HARNESS, os.getpid())
 _REMOTE: Final = Found("server, by its /metrics", 0)
 

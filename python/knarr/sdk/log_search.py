@@ -42,10 +42,13 @@ class LogSearch:
     ) -> AsyncGenerator[LogLine, None]:
         """Yields stored log lines in the order of time, also of pods that no longer exist.
 
-        target: a pod or workload; None: all of the namespace. grep: an RE2 expression. where: fields of JSON lines,
-        as `level=error`, `level!=debug` or a mapping. since, until: "2h" (ago), seconds, a timedelta, an RFC 3339 time
-        or a datetime. system: knarr's own logs. on_notice: is told about missing lines; by default, they cause a
-        warning. Raises PartialResult after the last line if a node did not respond.
+        target: a pod or workload; None: all of the namespace.
+        grep: an RE2 expression.
+        where: fields of JSON lines, as `level=error`, `level!=debug` or a mapping.
+        since, until: "2h" (ago), seconds, a timedelta, an RFC 3339 time or a datetime.
+        system: knarr's own logs.
+        on_notice: is told about missing lines; by default, they cause a warning.
+        Raises PartialResult after the last line if a node did not respond.
         """
         pod = workload = ""
         if target is not None:

@@ -1,4 +1,4 @@
-"""To which requests webhooks and policies apply, and where a webhook is."""
+"""The match rules of webhooks and policies, and the client configuration of webhooks."""
 
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.json import Node

@@ -1,1 +1,1 @@
-"""Parts of the HorizontalPodAutoscaler controller: how many replicas metrics ask for, and how fast to go there."""
+"""Parts of the HorizontalPodAutoscaler controller: the replica calculation and the scaling rate limits."""

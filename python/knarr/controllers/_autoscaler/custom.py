@@ -116,7 +116,7 @@ _MEASURES: Final[dict[str, Callable[[Views, Object, Workload], tuple[int, str, O
 
 
 def _by_total(value: int, target: Object, workload: Workload, name: str) -> tuple[int, str, Object]:
-    """A target of the type Value: the ready pods, multiplied by how far the value is from it."""
+    """For a Value target: the number of ready pods times the ratio of the value to the target."""
     ratio = value / Quantity(target["value"]).milli
     if not workload.desired:
         replicas = math.ceil(ratio)
@@ -145,7 +145,7 @@ def _is_ready(pod: Object) -> bool:
 def _custom_values(
     views: Views, namespace: str, subject: str, metric: Object, selector: str = ""
 ) -> list[tuple[str, int]]:
-    """From the adapter's preferred version."""
+    """Read a custom metric from the adapter's preferred API version."""
     (group,) = views.ask(Question(f"/apis/{_CUSTOM}"))
     if isinstance(group, ApiError):
         missing = f"no custom metrics API ({_CUSTOM}) registered"
@@ -160,7 +160,7 @@ def _custom_values(
 
 
 def _selector(metric: Object) -> str:
-    """Validation does not check a metric's selector."""
+    """The metric's selector as text. It may be invalid, because the API does not validate it."""
     try:
         return selector_text(metric.get("selector"))
     except KeyError as error:

@@ -1,7 +1,7 @@
-"""How fast an autoscaler goes where its metrics want it: stabilization windows, and so many pods in so many seconds.
-Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`, normalizeDesiredReplicas and what it calls.
+"""Limits how fast an autoscaler scales, with stabilization windows and rate policies.
 
-What it remembers is lost when the controllers start again: then the present size counts as what was recommended last.
+The history is lost when the controllers restart. The current size then counts as the last recommendation.
+Source: kubernetes `pkg/controller/podautoscaler/horizontal.go`, normalizeDesiredReplicas.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 
-_WINDOW: Final = 300  # the highest recommendation of this many seconds counts, unless the spec says otherwise
-_FACTOR: Final = 2  # without a behavior: at most this many times as many pods at once,
-_AT_ONCE: Final = 4  # or so many
+_WINDOW: Final = 300  # the default stabilization window
+_FACTOR: Final = 2  # without a behavior, one step multiplies the replicas by at most this factor
+_AT_ONCE: Final = 4  # one step may always scale up to this many replicas
 _RANGE: Final = ("DesiredWithinRange", "the desired count is within the acceptable range")
 
 
 class Change(NamedTuple):
-    """A rescaling. by: the number of pods, negative for fewer."""
+    """A rescaling."""
 
-    by: int
+    by: int  # the number of pods, negative for fewer
     at: datetime
 
 
@@ -34,26 +34,25 @@ class Recommendation(NamedTuple):
 
 @dataclass(slots=True)
 class Past:
-    """What is remembered about one autoscaler. tried: a planned rescaling, from and to how many."""
+    """The history of one autoscaler."""
 
     recommended: list[Recommendation] = field(default_factory=list)
     changes: list[Change] = field(default_factory=list)
-    tried: tuple[int, int, datetime] | None = None
+    tried: tuple[int, int, datetime] | None = None  # the old and new size of a planned rescaling
     pods: frozenset[str] = frozenset()
 
 
 class Step(NamedTuple):
-    """replicas: the new number; then the reason and message of AbleToScale and of ScalingLimited, and whether the
-    latter is true."""
+    """The result of limiting a recommendation."""
 
     replicas: int
-    able: tuple[str, str]
-    limited: bool
-    limit: tuple[str, str]
+    able: tuple[str, str]  # reason and message of AbleToScale
+    limited: bool  # whether ScalingLimited is true
+    limit: tuple[str, str]  # reason and message of ScalingLimited
 
 
 def step(past: Past, spec: Object, current: int, wanted: int, now: datetime) -> Step:
-    """wanted: the recommendation of the metrics, which is remembered."""
+    """Record the recommendation `wanted`, and apply the stabilization windows and rate limits to it."""
     behavior = spec.get("behavior")
     up, down = ((behavior or {}).get(way) or {} for way in ("scaleUp", "scaleDown"))
     window_up = up.get("stabilizationWindowSeconds") or 0
@@ -84,7 +83,6 @@ def step(past: Past, spec: Object, current: int, wanted: int, now: datetime) -> 
 
 
 def _highest(past: Past, wanted: int, now: datetime) -> int:
-    """The highest recommendation of the last minutes."""
     oldest = now - timedelta(seconds=_WINDOW)
     return max([wanted, *(one.replicas for one in past.recommended if one.at >= oldest)])
 

@@ -1,11 +1,10 @@
-"""How many replicas a resource's usage asks for. Source: kubernetes
-`pkg/controller/podautoscaler/replica_calculator.go`.
+"""Calculates replicas from resource usage. Source: kubernetes `pkg/controller/podautoscaler/replica_calculator.go`.
 
-    ratio     usage of the ready pods / what it should be
-    replicas  ready pods * ratio, unless the ratio is near enough to 1
+    ratio      usage of the ready pods / target usage
+    replicas   ready pods * ratio, unless the ratio is within the tolerance
 
-Pods that do not count yet damp the decision: on the way up those that start, or have no figures, count as idle; on the
-way down those without figures count as using what they may. Where that turns the direction round, nothing is done.
+When scaling up, pods that are starting or lack metrics count as idle. When scaling down, pods that lack metrics count
+as fully used. If that reverses the direction, the size stays the same.
 """
 
 from __future__ import annotations
@@ -32,19 +31,19 @@ class Unmeasured(Exception):
 
 
 class Usage(NamedTuple):
-    """One pod's usage. amount: in thousandths. window: the period of the average."""
+    """One pod's usage."""
 
-    amount: int
+    amount: int  # in thousandths
     at: datetime
-    window: timedelta
+    window: timedelta  # the period of the average
 
 
 class Decision(NamedTuple):
-    """average: a pod's usage, in thousandths. percent: of its request, if that is the target."""
+    """The recommended replicas for one metric."""
 
     replicas: int
-    average: int
-    percent: int | None = None
+    average: int  # a pod's usage, in thousandths
+    percent: int | None = None  # of its request, if that is the target
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,12 +59,12 @@ class Tolerance:
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """A target: percent of the requests, or else an average in thousandths. container: only this one; "": all."""
+    """The target usage of a resource."""
 
     resource: str
-    percent: int | None = None
-    average: int = 0
-    container: str = ""
+    percent: int | None = None  # of the pods' requests
+    average: int = 0  # in thousandths, if there is no percentage
+    container: str = ""  # "" for all containers
 
 
 def usages(metrics: Iterable[Object], resource: str, container: str) -> dict[str, Usage]:
@@ -97,7 +96,7 @@ def decide(
     tolerance: Tolerance,
     now: datetime,
 ) -> Decision:
-    """pods: those that the target's selector matches; given: their usage. Raises Unmeasured."""
+    """Calculate the replicas from the target's pods and their usage (`given`). Raises MetricsError."""
     if not pods:
         raise Unmeasured("no pods returned by selector while calculating replica count")
     ready, starting, missing, counted = _grouped(pods, given, wanted.resource, now)
@@ -151,7 +150,7 @@ def _grouped(
 
 
 def _starts(status: Object, usage: Usage, now: datetime) -> bool:
-    """Whether a pod's CPU usage still belongs to its start."""
+    """Whether a pod's CPU sample is from its startup period."""
     found, started = condition(status.get("conditions"), "Ready"), time_or_none(status.get("startTime"))
     since = time_or_none(found.get("lastTransitionTime")) if found else None
     if found is None or started is None or since is None:

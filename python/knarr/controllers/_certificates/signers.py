@@ -88,7 +88,7 @@ def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> byte
 
 
 def common_name(spec: Object) -> str:
-    """The user for whom a request asks. Raises Rejected if its signer would not sign it."""
+    """The user name in a request. Raises Rejected if its signer would not sign it."""
     return "".join(_values(_validated(spec)[0], NameOID.COMMON_NAME))
 
 
@@ -108,7 +108,7 @@ def _validated(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], Certifi
 
 
 def _subject(request: x509.CertificateSigningRequest) -> x509.Name:
-    """The attributes that Go knows, and so kubectl has shown to the approver."""
+    """The subject with only the attributes that Go parses, because kubectl showed the approver no others."""
     find = request.subject.get_attributes_for_oid
     if len(find(NameOID.COMMON_NAME)) > 1:  # readers disagree about which one is the user
         raise Rejected("subject has more than one common name")
@@ -156,7 +156,7 @@ def _validate_kubelet(
 
 
 def _lifetime(seconds: int | None) -> timedelta:
-    """From now until the certificate expires."""
+    """The time from now until the certificate expires."""
     lifetime = _LIFETIME_MAX if seconds is None else max(_LIFETIME_MIN, min(timedelta(seconds=seconds), _LIFETIME_MAX))
     return lifetime if lifetime < _SHORT_LIFETIME else lifetime - CLOCK_SKEW
 

@@ -16,8 +16,8 @@ from knarr._core import CronSchedule
 
 _HOUR: Final = 3600
 _DAY: Final = 86_400
-_YEARS: Final = 5  # if there is no time within this many years, there is none at all: February has no 30th
-_MANY: Final = 100  # missed times
+_YEARS: Final = 5  # a schedule with no run in this period never runs, such as February 30
+_MANY: Final = 100
 
 
 class Clock:
@@ -100,11 +100,10 @@ class Schedule:
 
 
 class Due(NamedTuple):
-    """latest: the last time that is not after now, or None if there is none since the start of the search. many: more
-    than 100 were missed."""
+    """The run that is due."""
 
-    latest: int | None
-    many: bool = False
+    latest: int | None  # the most recent scheduled time, if there is one
+    many: bool = False  # more than 100 runs were missed
 
 
 def due(schedule: Schedule, since: int, now: int) -> Due:

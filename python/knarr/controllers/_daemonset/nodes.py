@@ -59,7 +59,8 @@ class Node(NamedTuple):
 
 
 class Pod(NamedTuple):
-    """terms: the required node affinity, which names the node of a pod that the scheduler has not bound yet."""
+    """A pod of a DaemonSet. terms: the required node affinity, which names the node of a pod that the scheduler has not
+    bound yet."""
 
     namespace: str
     name: str
@@ -101,7 +102,7 @@ class Choice:
         self._placement = Placement(daemon_spec(found.template))
 
     def wants(self, node: Node) -> tuple[bool, bool]:
-        """(whether a node without a pod gets one, whether an existing pod may stay)."""
+        """Whether the node should get a new pod, and whether an existing pod may stay."""
         placement = self._placement
         if not placement.names(node.name) or not placement.selects(node.name, node.labels):
             return False, False

@@ -39,8 +39,8 @@ def surges(found: DaemonSet) -> bool:
 
 
 def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
-    """Whether a pod has the current template. A hash can change without it, for example with a new default, so the
-    template's generation counts too, unless the pod is from an earlier set, which had its own generations."""
+    """Whether a pod has the current template. A new default can change the hash of the same template, so a matching
+    generation counts too, unless the pod comes from an earlier DaemonSet."""
     labels = pod.labels or {}
     if labels.get(REVISION) == digest:
         return True

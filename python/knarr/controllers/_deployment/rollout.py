@@ -216,8 +216,8 @@ def shrink_old(deployment: Deployment, new: ReplicaSet, old: list[ReplicaSet]) -
 
 
 def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]) -> dict[str, int] | None:
-    """The sizes by uid if the deployment was resized or is paused: of the sets that change or, if the size is shared
-    out, of all active ones. None if that must wait for the status of a set."""
+    """The new sizes, by uid, for a resized or paused deployment. Proportional scaling returns all active sets,
+    otherwise only those that change. Returns None while a set's status is outdated."""
     active = [row for row in [*old, *([new] if new else [])] if row.replicas > 0]
     if len(active) <= 1:
         only = active[0] if active else new or (by_age(old)[-1] if old else None)
@@ -262,7 +262,7 @@ def _scaled_size(deployment: Deployment, row: ReplicaSet, allowed: int) -> int:
 
 
 def _keep_available(deployment: Deployment, active: list[ReplicaSet], shares: dict[str, int]) -> dict[str, int]:
-    """The shares, with places moved from unavailable pods to available ones until the minimum is kept. Proportions
+    """The shares, with replicas moved from unavailable pods to available ones until the minimum is kept. Proportions
     alone turn 6 available and 4 broken pods into 2 and 2 when 3 must stay. active: oldest first."""
     after = dict(shares)
     short = min_available(deployment) - sum(min(after[row.uid], row.available) for row in active)

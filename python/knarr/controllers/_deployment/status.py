@@ -112,7 +112,7 @@ def rollout_conditions(
 
 
 def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object | None:
-    """The failure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
+    """The ReplicaFailure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
     for row in sorted(by_age(sets), key=lambda row: row.name != new):
         if found := condition((row.status or {}).get("conditions"), "ReplicaFailure"):
             since = time_or_none(found.get("lastTransitionTime")) or now

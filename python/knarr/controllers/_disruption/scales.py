@@ -1,6 +1,6 @@
-"""How many pods the controllers of a budget's pods ask for.
+"""Finds the expected number of pods of a disruption budget, from the scales of their controllers.
 
-The four built-in kinds are read from views. Any other controller, and one that its view lacks, is read through the
+The four built-in kinds are read from views. Other controllers, and those missing from a view, are read through the
 scale subresource.
 """
 
@@ -56,23 +56,23 @@ class Unknown(Exception):
 
 
 class Total(NamedTuple):
-    """unmanaged: some pods have no controller. asked: a part of the number came from the server, not from a view."""
+    """The expected number of pods."""
 
     replicas: int
-    unmanaged: bool = False
-    asked: bool = False
+    unmanaged: bool = False  # some pods have no controller
+    asked: bool = False  # some scales were read from the server
 
 
 class _Lookup(NamedTuple):
-    """A controller that no view has. pod: one of its pods. below: the ReplicaSet that counts if it is gone."""
+    """A controller that no view has."""
 
     owner: Object
-    pod: str
-    below: Scaled | None = None
+    pod: str  # one of its pods
+    below: Scaled | None = None  # the ReplicaSet that counts if it is gone
 
 
 def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> Total:
-    """pods: the name and the owner references of each. Raises Unknown."""
+    """Sum the scales of the pods' controllers. Each pod is a name with its owner references. Raises UnknownScale."""
     owners: dict[str, tuple[Object, str]] = {}
     unmanaged = False
     for pod, references in pods:

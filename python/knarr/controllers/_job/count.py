@@ -36,7 +36,7 @@ _ROUNDS: Final = 20
 
 @dataclass(frozen=True, slots=True)
 class Ending:
-    """Why a Job ends. It is recorded at once (`told`), and again when no pod is left."""
+    """Why a Job ends. The interim condition is set at once, and the final one when no pod is left."""
 
     succeeded: bool
     reason: str
@@ -87,13 +87,12 @@ class Count:
         self.active = [pod for pod in self.pods if pod.active]
 
     def detail(self, pod: Pod) -> Detail:
-        """All lenses show the same state, so it must exist."""
+        """The pod's detail row. It always exists, because all views of pods show the same state."""
         found = self.details.get(pod.namespace, pod.name)
         assert found is not None
         return found
 
     def outcome(self, pod: Pod) -> Outcome:
-        """As `detail`."""
         found = self.outcomes.get(pod.namespace, pod.name)
         assert found is not None
         return found
@@ -105,7 +104,7 @@ class Count:
         return failures(self.detail(pod))
 
     def failed(self, pod: Pod) -> bool:
-        """Deleted pods may never reach the phase Failed."""
+        """Whether the pod counts as failed. A deleted pod may never reach the phase Failed."""
         return pod.phase == "Failed" or (not self.waits and pod.terminating)
 
     def has_outcome(self, pod: Pod) -> bool:
@@ -125,7 +124,7 @@ class Count:
 
     @cached_property
     def new_successes(self) -> list[Pod]:
-        """It has ended, and is neither counted nor about to be."""
+        """The succeeded pods that are neither counted nor listed in uncountedTerminatedPods."""
         known = self.uncounted
         return [p for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p) and p.uid not in known]
 
@@ -250,17 +249,17 @@ def release(namespace: str, name: str, uid: str, group: int) -> Write:
 
 @dataclass(frozen=True, slots=True)
 class _Tally:
-    """Counters, and the uids that are about to be counted. more: the next plan has to continue."""
+    """Counters, and the uids that are about to be counted."""
 
     succeeded: int
     failed: int
     succeeding: list[str]
     failing: list[str]
     letting_go: list[Pod]
-    more: bool = False
+    more: bool = False  # the next plan has to continue
 
     def settled(self) -> _Tally:
-        """After the finalizers are gone."""
+        """The counters as they will be once the finalizers are removed."""
         return replace(
             self,
             succeeded=self.succeeded + len(self.succeeding),

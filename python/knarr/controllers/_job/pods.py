@@ -59,7 +59,7 @@ class Pod(NamedTuple):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
-    # These two wake the Job when a container fails that does not have the most restarts.
+    # These two trigger a reconcile when a container other than the most restarted one fails.
     crashed_at: Annotated[str | None, "status.containerStatuses[max].lastState.terminated.finishedAt"]
     init_crashed_at: Annotated[str | None, "status.initContainerStatuses[max].lastState.terminated.finishedAt"]
 

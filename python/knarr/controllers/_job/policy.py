@@ -15,12 +15,11 @@ _ACTIONS: Final = ("Count", "FailIndex", "FailJob", "Ignore")
 
 
 class Verdict(NamedTuple):
-    """The consequence of a failed pod. counted: it counts towards the back-off limits. message: why the whole Job
-    fails."""
+    """The consequence of a failed pod."""
 
     action: str = ""
-    counted: bool = True
-    message: str = ""
+    counted: bool = True  # it counts towards the back-off limits
+    message: str = ""  # why the whole Job fails
 
 
 def judge(policy: Object | None, pod: Outcome) -> Verdict:

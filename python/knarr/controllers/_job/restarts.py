@@ -21,10 +21,10 @@ _READS_MAX: Final = 50  # pods per reconcile
 
 @dataclass(slots=True)
 class Restarts:
-    """sums: the restarts of all containers, by the uid and revision of their pod. complete: no pod is left to read."""
+    """A cache of restart counts."""
 
-    sums: dict[tuple[str, int], int] = field(default_factory=dict)
-    complete: bool = True
+    sums: dict[tuple[str, int], int] = field(default_factory=dict)  # by pod uid and revision
+    complete: bool = True  # all pods have been read
 
     def reach(self, limit: int, pods: list[Pod], views: Views) -> bool:
         """Whether the pending and running pods have this many restarts together. Until a pod is read, its highest

@@ -4,8 +4,8 @@ network.
     zone         nodes that are not ready                  evictions begin at
     normal       fewer than below                          one node in 10 s
     partial      more than 2, and at least 55 %            one in 100 s; none where the zone has 50 nodes or fewer
-    full         all                                       one in 10 s: others are well, so the zone is really gone
-    every zone is full: none at all, and those that have begun are called off
+    full         all                                       one in 10 s: others are healthy, so the zone is really gone
+    every zone is full: none at all, and those that have begun are cancelled
 
 Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`, handleDisruption.
 """
@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
-_FRESH: Final = 1.0  # the result of a check of all nodes may be this many seconds old
-_NODES_PER_SECOND: Final = 2000  # and older in a large cluster, which would otherwise be checked all the time
+_FRESH: Final = 1.0  # how long the result of checking all nodes is reused
+_NODES_PER_SECOND: Final = 2000  # a large cluster reuses it longer: one second for this many nodes
 _NEVER: Final = float("inf")
 
 
@@ -37,20 +37,20 @@ def rates(settings: Mapping[str, Any]) -> Rates:
 
 @dataclass(slots=True)
 class Zone:
-    """rate: nodes per second. tokens: how many nodes may lose their pods now; at most one is saved."""
+    """A token bucket for the evictions in one zone."""
 
-    rate: float
-    tokens: float = 1.0
+    rate: float  # nodes per second
+    tokens: float = 1.0  # how many nodes may lose their pods now; at most one is saved
     at: datetime | None = None
 
 
 @dataclass(slots=True)
 class Zones:
-    """The state of all zones. stopped: every node of the cluster is unhealthy."""
+    """The state of all zones."""
 
     zones: dict[str, Zone] = field(default_factory=dict)
     looked: datetime | None = None
-    stopped: bool = False
+    stopped: bool = False  # every node of the cluster is unhealthy
     nodes: int = 0
 
     def fresh(self, now: datetime) -> bool:
@@ -58,7 +58,7 @@ class Zones:
         return self.looked is not None and abs((now - self.looked).total_seconds()) < seconds
 
     def look(self, nodes: Iterable[tuple[str, bool | None]], given: Rates, now: datetime) -> None:
-        """nodes: the zone of each, and whether it is ready; None for a node that does not count."""
+        """Update each zone's rate. `nodes` has each node's zone and readiness, which is None for an excluded node."""
         counts: dict[str, list[int]] = {}
         for zone, ready in nodes:
             count = counts.setdefault(zone, [0, 0])

@@ -48,7 +48,7 @@ def _existing(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
 
 
 def bytes_per_pod(found: StatefulSet) -> int:
-    """Each claim also gets the selector's labels."""
+    """The size of one pod's claims, including the selector's labels that each of them gets."""
     return len(json_dumps(found.claims)) + len(found.claims) * (len(json_dumps(found.selector)) + _WRITE_BYTES)
 
 

@@ -54,7 +54,7 @@ class StatefulSet(NamedTuple):
 
     @property
     def ordered(self) -> bool:
-        """One pod after the other, each only when all before it are available."""
+        """Whether each pod must wait until all earlier pods are available."""
         return bool(self.given("podManagementPolicy") != "Parallel")
 
     @property
@@ -77,7 +77,8 @@ class StatefulSet(NamedTuple):
 
 
 class Pod(NamedTuple):
-    """unscheduled: why it has no node. It changes when a claim disappears, even one without the set's labels."""
+    """A pod of a StatefulSet. unscheduled: why it has no node. It changes when a claim disappears, even one without the
+    set's labels."""
 
     namespace: str
     name: str
@@ -97,25 +98,26 @@ class Pod(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """An ordinal and its pod; None: it does not exist yet. template: the name of the ControllerRevision that the pod
-    has or will have."""
+    """An ordinal and its pod; None: it does not exist yet."""
 
     ordinal: int
     name: str
     pod: Pod | None
-    template: str
+    template: str  # the name of the ControllerRevision that the pod has or will have
 
 
 def ordinal_of(found: StatefulSet, name: str) -> int | None:
-    """None: no pod of the set can have this name."""
+    """The ordinal in a pod's name, or None if the name does not belong to the set."""
     parts = _MEMBER.fullmatch(name)
     return int(parts[2]) if parts and parts[1] == found.name and int(parts[2]) < _ORDINAL_MAX else None
 
 
 def members(found: StatefulSet, pods: list[Pod], current: str, update: str) -> tuple[list[Member], list[Member]]:
-    """(one for each ordinal that the set should have, those beyond, highest first). current, update: revisions. The
-    partition decides which of them a missing pod gets or, without one, how many pods still have the current one.
-    Of very many missing pods, only the first are included."""
+    """The desired members, and the surplus members with the highest ordinal first.
+
+    A missing pod gets the revision `current` or `update`, depending on the partition or, without one, on how many pods
+    still have the current revision. At most _MISSING_MAX missing pods are included.
+    """
     by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod.name)) is not None}
     kept = found.partition
     if kept is None:

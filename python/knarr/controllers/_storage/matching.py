@@ -15,7 +15,7 @@ NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 
 
 class Matcher:
-    """For one reconcile. It sorts the free volumes once, however many claims ask."""
+    """Matches claims to volumes during one reconcile. It sorts the free volumes only once."""
 
     def __init__(self, views: Views) -> None:
         self._views = views
@@ -29,7 +29,7 @@ class Matcher:
             if volume.name not in taken and _is_reserved(volume, claim)
         ]
         if reserved:
-            # A binding that has begun is finished.
+            # Prefer a volume whose binding has already begun.
             return min(reserved, key=lambda volume: (volume.phase != "Bound", not volume.claim_uid, _rank(volume)))
         return next(self.acceptable(claim, (volume for volume in self._free if volume.name not in taken)), None)
 
@@ -78,7 +78,7 @@ def modes_differ(volume: Volume, claim: Claim) -> bool:
 
 
 def _is_reserved(volume: Volume, claim: Claim) -> bool:
-    """Whoever wrote the claimRef has chosen the volume, so its class and labels do not count."""
+    """Whether the volume is pre-bound to the claim. Its class and labels are then ignored."""
     is_usable = volume.deleted is None or volume.phase == "Bound"
     return (
         volume.is_for(claim) and is_usable and not _is_too_small(volume, claim) and not _incompatibility(volume, claim)

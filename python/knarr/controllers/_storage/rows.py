@@ -53,7 +53,7 @@ class Claim(NamedTuple):
 
     @property
     def names_class(self) -> bool:
-        """The empty name counts: it asks for a volume without a class."""
+        """Whether the claim specifies a class. The empty name does: it requests a volume without a class."""
         return self.has(_CLASS) or self.get("storageClassName") is not None
 
 
@@ -95,7 +95,7 @@ class Volume(NamedTuple):
 
     @property
     def claim_uid(self) -> str:
-        """Empty if it is free, or only reserved by name."""
+        """The claim's uid, or "" if the volume is free or only reserved by name."""
         return (self.get("claimRef") or {}).get("uid") or ""
 
     @property
@@ -148,7 +148,7 @@ class Node(NamedTuple):
 
 
 def controller_uid(owners: list[Object] | None) -> str:
-    """Of the owner that is the controller; "" if there is none. An ephemeral volume's claim has its pod's."""
+    """The uid of the controlling owner, or "". The claim of an ephemeral volume is controlled by its pod."""
     return next((owner["uid"] for owner in owners or () if owner.get("controller")), "")
 
 

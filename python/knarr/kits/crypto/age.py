@@ -45,7 +45,7 @@ def new_identity() -> bytes:
 
 
 def recipient_of(identity: bytes) -> bytes:
-    """Its public key."""
+    """The public key of an identity."""
     return X25519PrivateKey.from_private_bytes(identity).public_key().public_bytes_raw()
 
 

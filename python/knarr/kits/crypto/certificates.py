@@ -26,15 +26,14 @@ PEM = serialization.Encoding.PEM
 
 @dataclass(frozen=True, slots=True)
 class Leaf:
-    """The contents of a certificate. names: DNS names and addresses of a server; empty for a client. both: for servers
-    and clients. host: `NAME:TIME`, whose certificate it is and when that host joined, so that it can be revoked."""
+    """The contents of a certificate."""
 
     file: str
     common_name: str
     organization: str | None = None
-    names: tuple[str, ...] = ()
-    both: bool = False
-    host: str = ""
+    names: tuple[str, ...] = ()  # DNS names and addresses of a server; empty for a client
+    both: bool = False  # for servers and clients
+    host: str = ""  # `NAME:TIME`, whose certificate it is and when that host joined, so that it can be revoked
 
     @property
     def usages(self) -> list[x509.ObjectIdentifier]:
@@ -146,7 +145,7 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def host_of(certificate: x509.Certificate) -> str:
-    """As in `Leaf`; "" if it names none."""
+    """The certificate's `Leaf.host`, or "" if it has none."""
     return "".join(str(each.value) for each in certificate.subject.get_attributes_for_oid(NameOID.DN_QUALIFIER))
 
 

@@ -31,5 +31,5 @@ def key_id_of_token(token: str) -> str:
 
 
 def key_id_of_secret(token: str | None) -> str:
-    """The same for a token in the `data` of a Secret."""
+    """The `kid` of a token in the `data` of a Secret."""
     return key_id_of_token(base64.b64decode(token or "").decode(errors="replace"))

@@ -32,7 +32,7 @@ def find(inode: int) -> int | None:
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
-            continue  # it went meanwhile
+            continue  # it has disappeared meanwhile
         if os.fstat(descriptor).st_ino == inode:
             return descriptor
         os.close(descriptor)

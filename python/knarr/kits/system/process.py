@@ -31,10 +31,10 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """One of our processes. started: clock ticks since boot."""
+    """One of our processes."""
 
     pid: int
-    started: int
+    started: int  # clock ticks since boot
 
     @classmethod
     def of(cls, pid: int) -> Process | None:
@@ -196,7 +196,7 @@ def running(*arguments: bytes) -> list[Process]:
             return False
 
     for pid in filter(has_arguments, filter(str.isdigit, os.listdir("/proc"))):
-        # again, because another process may have the pid by now
+        # Check again, because another process may have the pid by now.
         if (process := Process.of(int(pid))) is not None and has_arguments(pid):
             found.append(process)
     return sorted(found, key=lambda process: process.started)

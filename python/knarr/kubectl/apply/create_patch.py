@@ -33,9 +33,9 @@ _DIRECTIVE: Final = "$patch"
 
 
 class _Want(NamedTuple):
-    """Which differences belong into a patch. changes: additions, too."""
+    """Which differences a patch includes."""
 
-    changes: bool = True
+    changes: bool = True  # includes additions
     deletions: bool = True
 
 
@@ -109,7 +109,6 @@ Parts = tuple[list[Any], list[Any], list[Any]]
 
 
 def _items(schema: Schema, rule: Rule, old: list[Object], new: list[Object], want: _Want) -> Parts:
-    """For a list of objects."""
     changed: list[Object] = []
     deleted: list[Object] = []
     for before, after in _pairs(old, new, lambda item: _text(_key(item, rule.key))):
@@ -126,7 +125,6 @@ def _items(schema: Schema, rule: Rule, old: list[Object], new: list[Object], wan
 
 
 def _values(old: list[Any], new: list[Any], want: _Want) -> Parts:
-    """For a list of plain values, such as finalizers."""
     pairs = _pairs(old, new, _text)
     added = [after for before, after in pairs if before is None] if want.changes else []
     deleted = [before for before, after in pairs if after is None] if want.deletions else []
@@ -147,7 +145,6 @@ def _pairs(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tu
 
 
 def _joined(schema: Schema, deletions: Object, changes: Object) -> Object:
-    """Both patches in one."""
     patch = dict(deletions)
     for name, value in changes.items():
         have = patch.get(name)
@@ -265,7 +262,7 @@ def conflicts(schema: Schema | None, left: Object, right: Object, path: str = ""
 
 
 def same(left: Any, right: Any) -> bool:
-    """Whether two JSON values are equal. In Python, True == 1 is, too."""
+    """Whether two JSON values are equal. Unlike in Python, True differs from 1."""
     if isinstance(left, dict) and isinstance(right, dict):
         return left.keys() == right.keys() and all(same(value, right[name]) for name, value in left.items())
     if isinstance(left, list) and isinstance(right, list):

@@ -23,21 +23,19 @@ class UnknownField(CommandError):
 
 @dataclass(frozen=True, slots=True)
 class Rule:
-    """How a patch merges a field. strategy: `merge`, `replace`, or "" for the usual one: objects are merged, lists
-    replaced. key: identifies the items of a merged list; "" for a list of plain values. retain: the patch names all
-    fields that stay."""
+    """How a patch merges a field."""
 
-    strategy: str = ""
-    key: str = ""
-    retain: bool = False
+    strategy: str = ""  # `merge`, `replace`, or "" for the usual one: objects are merged, lists replaced
+    key: str = ""  # identifies the items of a merged list; "" for a list of plain values
+    retain: bool = False  # the patch names all fields that stay
 
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """The type of a value. types: the table. shape: `#12` (a type in the table), `[]string`, `{}#12`."""
+    """The type of a value."""
 
-    types: Sequence[Mapping[str, Any]]
-    shape: str
+    types: Sequence[Mapping[str, Any]]  # the table
+    shape: str  # `#12` (a type in the table), `[]string`, `{}#12`
 
     def field(self, name: str) -> tuple[Schema, Rule]:
         """The type of a field, or of the items if it is a list. Raises UnknownField."""

@@ -23,15 +23,14 @@ _RETRIES: Final = 5
 
 @dataclass
 class Update:
-    """The change of one object. wanted: its new configuration. query: the parameters of the request. patch: what was
-    sent last; empty if nothing had to change. overwrite: whether it may change what others have changed."""
+    """The change of one object."""
 
     session: Session
     place: Place
-    wanted: Object
-    query: Mapping[str, str]
-    patch: Object = field(default_factory=dict)
-    overwrite: bool = True
+    wanted: Object  # its new configuration
+    query: Mapping[str, str]  # the parameters of the request
+    patch: Object = field(default_factory=dict)  # what was sent last; empty if nothing had to change
+    overwrite: bool = True  # whether it may change what others have changed
 
     def send(self, live: Object, *, locked: bool = False) -> Object:
         """Returns the new state. locked: refuse if somebody else has changed the object since `live`; otherwise, try

@@ -44,7 +44,7 @@ def allowed(session: Session, words: Sequence[str]) -> list[Served]:
 
 
 def stale(session: Session, kinds: Sequence[Served], namespaces: Iterable[str], uids: set[str]) -> Iterator[Item]:
-    """uids: of the objects in the files. Raises CommandError."""
+    """The applied objects whose uids are not among those of the files. Raises CommandError."""
     places = [Place(kind, namespace) for namespace in namespaces for kind in kinds if kind.resource.namespaced]
     places += [Place(kind) for kind in kinds if not kind.resource.namespaced]
     for place in places:

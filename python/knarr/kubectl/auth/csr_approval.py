@@ -23,7 +23,7 @@ _OPPOSITE: Final = {"Approved": "Denied", "Denied": "Approved"}
 
 
 def decision(verb: str, condition: str) -> Command:
-    """verb: approve; condition: Approved."""
+    """The command for a verb, such as `approve`, that adds a condition, such as `Approved`."""
     return Command(
         usage="NAME... | -f FILE",
         help=f"{verb.capitalize()} certificate signing requests.",

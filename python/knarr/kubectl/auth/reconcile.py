@@ -17,18 +17,17 @@ _SELECTORS: Final = "clusterRoleSelectors"
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """operation: create, update, recreate, or none. missing, extra: rules or subjects. protected: the object does not
-    want to be changed."""
+    """The change to a role or binding."""
 
     object: Object
-    operation: str
-    missing: list[Object] = field(default_factory=list)
-    extra: list[Object] = field(default_factory=list)
-    protected: bool = False
+    operation: str  # create, update, recreate or none
+    missing: list[Object] = field(default_factory=list)  # rules or subjects to add
+    extra: list[Object] = field(default_factory=list)  # rules or subjects that were not given
+    protected: bool = False  # the object has opted out of reconciliation
 
 
 def reconciled(existing: Object | None, expected: Object, *, remove_extra: bool) -> Change:
-    """remove_extra: also take away what is not given."""
+    """The change that makes `existing` cover `expected`. With `remove_extra`, everything else is removed."""
     is_role = "roleRef" not in expected
     name = "rules" if is_role else "subjects"
     wanted = expected.get(name) or []
@@ -98,7 +97,7 @@ def _parts(rule: Object) -> Iterator[Object]:
 
 
 def _covers(rule: Object, part: Object) -> bool:
-    """part: as from _parts."""
+    """Whether a rule allows one result of `_split_rule`."""
     for name in ("verbs", "apiGroups"):
         owned = rule.get(name) or []
         if "*" not in owned and not set(part.get(name, ())) <= set(owned):

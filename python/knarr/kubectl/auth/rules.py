@@ -38,12 +38,12 @@ _SPECIAL: Final = {
 
 
 class Target(NamedTuple):
-    """What a rule is about. known: the server has it."""
+    """What a rule is about."""
 
     resource: str
     group: str
     subresource: str
-    known: bool
+    known: bool  # the server has it
 
 
 def verbs(flags: Flags) -> list[str]:

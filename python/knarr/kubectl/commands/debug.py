@@ -93,7 +93,7 @@ def _pairs(flag: str, given: Iterable[str]) -> dict[str, str]:
 
 
 def _check(session: Session, line: Line, wanted: Wanted) -> None:
-    """The rules of kubectl, in its order."""
+    """Validate the flags in the same order as kubectl."""
     flags = line.flags
     if flags.attach and not flags.image and not flags.container:
         raise CommandError("you must specify --container or create a new container using --image in order to attach.")

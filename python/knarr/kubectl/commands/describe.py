@@ -42,7 +42,7 @@ def _describe(session: Session, line: Line) -> None:
 
 
 def _descriptions(session: Session, line: Line, target: Place | Item) -> list[Callable[[], str]]:
-    """What describes each object. An error belongs to one object, and comes when that is called."""
+    """One function per object that returns its description, or raises that object's error."""
     place = readable(session, target.place if isinstance(target, Item) else target)
     try:
         return [partial(_described, session, item) for item in fetch(session, place, line.flags)]

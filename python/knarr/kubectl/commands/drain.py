@@ -104,7 +104,6 @@ def _name(pod: Object) -> str:
 
 
 def _said(errors: list[Exception]) -> str:
-    """Several errors within one message."""
     texts = list(dict.fromkeys(map(str, errors)))
     return texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]"
 

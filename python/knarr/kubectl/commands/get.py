@@ -70,7 +70,7 @@ def _get(session: Session, line: Line) -> None:
 
 
 def _printer(session: Session) -> Printer | None:
-    """None: the server's table."""
+    """The printer for -o, or None to print the server's table."""
     flags = session.flags
     if flags.output in ("", "wide") and not flags.template:
         return None
@@ -98,7 +98,7 @@ def _raw(session: Session, line: Line) -> None:
 
 
 def _tables(session: Session, targets: Sequence[Place]) -> None:
-    """Everything is fetched first, because a name has its kind if there are several of them."""
+    """Fetch everything first, because names are prefixed with their kind if there are several kinds."""
     flags = session.flags
     responses, errors = _found(session, targets, accept=TABLE if flags.server_print else JSON)
     found = [(target, as_table(response)) for target, response in responses]
@@ -121,7 +121,7 @@ def _tables(session: Session, targets: Sequence[Place]) -> None:
 
 
 def _found(session: Session, targets: Sequence[Place], *, accept: str) -> tuple[Answers, list[Exception]]:
-    """What the server says about each target. Several pages of a list are several results."""
+    """The server's responses for all targets, one for each page, and the errors."""
     flags = session.flags
     # the server's tables have only the metadata of objects, and a list must be complete before it is sorted
     query = {"includeObject": "Object", "limit": ""} if flags.sort_by else {}

@@ -81,7 +81,6 @@ def _changes(words: list[str]) -> Changes:
 
 
 def _wrong(value: str) -> list[str]:
-    """What is wrong about the value of a label."""
     wrong = [f"must be no more than {_LENGTH} characters"] if len(value) > _LENGTH else []
     if not re.fullmatch(_VALUE, value):
         wrong.append(

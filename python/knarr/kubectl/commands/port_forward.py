@@ -57,7 +57,7 @@ def _port_forward(session: Session, line: Line) -> None:
 
 
 def _listen_on_all(session: Session, ports: list[Port], where: dict[str, bool]) -> list[_Listener]:
-    """where: addresses, and whether the address must work. Of the others, one is enough."""
+    """Listen on all addresses. `where` says which of them are required; of the others, one is enough."""
     listeners: list[_Listener] = []
     for wanted in ports:
         port, errors, found = wanted, dict[str, str](), list[_Listener]()

@@ -15,7 +15,7 @@ from knarr.kubectl.resource.mutation import RECORD, patch_cause, query
 from knarr.kubectl.resource.update import gather
 from knarr.kubectl.session import Object, Place, Session
 
-_RETRY_SECONDS: Final = 300.0  # how long another writer may be in the way
+_RETRY_SECONDS: Final = 300.0  # how long conflicts are retried
 
 
 def _scale(session: Session, line: Line) -> None:
@@ -70,7 +70,7 @@ def _check(scale: Object, flags: Flags) -> None:
 
 
 def _wait(session: Session, place: Place, flags: Flags) -> None:
-    """Until there are as many pods, or until somebody wants another number."""
+    """Wait until the workload has the requested replicas, or somebody else scales it."""
     end = time.monotonic() + flags.timeout
     while True:
         scale = session.get(place.path("scale"))

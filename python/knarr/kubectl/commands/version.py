@@ -47,7 +47,7 @@ def _version(session: Session, line: Line) -> None:
 
 
 def _client() -> Object:
-    """As a program in Go would say it."""
+    """The client's version, with the fields that kubectl reports."""
     major, minor, _ = VERSION.removeprefix("v").split(".")
     machine = {"x86_64": "amd64", "aarch64": "arm64"}.get(platform.machine(), platform.machine())
     return {

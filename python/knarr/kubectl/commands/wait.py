@@ -32,8 +32,8 @@ from knarr.kubectl.resource.watch import states, until_gone
 from knarr.kubectl.session import Object, Place, Session
 
 _WEEK: Final = 7 * 24 * 3600.0
-_AT_ONCE: Final = 0.001  # look once
-_POLL: Final = 0.5  # seconds between two looks for an object that does not exist yet
+_AT_ONCE: Final = 0.001
+_POLL: Final = 0.5  # seconds between checks for an object that does not exist yet
 _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
 
 

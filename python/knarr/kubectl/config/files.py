@@ -66,7 +66,7 @@ class Kubeconfigs:
         return _document(self.rest | {"current-context": self.current}, self.sections)
 
     def folder(self, section: str, name: str) -> Path:
-        """Where relative file names of an entry begin."""
+        """The directory against which an entry's relative file names are resolved."""
         return self._origins[section, name].parent.absolute()
 
     def put(self, section: str, name: str, content: Object, *, relative: bool = True) -> None:

@@ -18,13 +18,12 @@ from knarr.kubectl.session import Object
 
 
 class Property(NamedTuple):
-    """section "": a field outside of the lists. name "": the whole section. path (): the whole entry. type: that of the
-    field; a Mapping has fields itself."""
+    """A field of a kubeconfig."""
 
-    section: str
-    name: str
-    path: tuple[str, ...]
-    type: Any
+    section: str  # "" for a top-level field
+    name: str  # "" for the whole section
+    path: tuple[str, ...]  # () for the whole entry
+    type: Any  # a Mapping if the field has fields itself
 
 
 def parse(text: str) -> Property:

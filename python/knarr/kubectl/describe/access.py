@@ -1,4 +1,4 @@
-"""Who may do what: accounts, roles, bindings, requests for certificates."""
+"""Describes ServiceAccounts, roles, bindings and certificate signing requests."""
 
 from __future__ import annotations
 

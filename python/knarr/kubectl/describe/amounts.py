@@ -1,4 +1,4 @@
-"""What pods request, in the suffixes in which they request it.
+"""Sums the requests and limits of pods, keeping their units.
 
 Source: kubectl `pkg/util/resource/resource.go`.
 """
@@ -59,7 +59,6 @@ def _together(spec: Object, of: Callable[[Object], Amounts]) -> Amounts:
 
 
 def _stays(container: Object) -> bool:
-    """Whether an init container is a sidecar."""
     return container.get("restartPolicy") == "Always"
 
 

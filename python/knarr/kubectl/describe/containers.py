@@ -20,7 +20,7 @@ _KNOWN: Final = ("metadata.name", "metadata.namespace")
 def containers(
     text: Text, title: str, found: Sequence[Object], statuses: Sequence[Object] = (), pod: Object | None = None
 ) -> None:
-    """pod: the one that they run in; None: they are those of a template."""
+    """Describe the containers of a pod, or of a template if `pod` is None."""
     by_name = {status["name"]: status for status in statuses}
     text.row(f"{title}:" if found else f"{title}: <none>")
     for container in found:
@@ -180,7 +180,7 @@ def _looked_up(source: Object, container: Object, pod: Object | None) -> tuple[s
 
 
 def resource_amount(resource: str, divisor: str, container: Mapping[str, Any]) -> str:
-    """`limits.cpu`, counted in divisors."""
+    """The amount of a resource such as `limits.cpu`, in units of the divisor."""
     which, _, name = resource.partition(".")
     amount = Quantity(((container.get("resources") or {}).get(which) or {}).get(name, "0"))
     unit = Quantity(divisor) or Quantity("1")

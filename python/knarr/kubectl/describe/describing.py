@@ -29,7 +29,7 @@ def readable(session: Session, place: Place) -> Place:
 
 
 def describe(session: Session, place: Place, item: Object, *, with_events: bool = True, chunk: int = 0) -> str:
-    """place: as `readable` returns it. item: the object there. chunk: how many objects to request at once. Raises
+    """Describe an object. `place` comes from `in_supported_version`, and `chunk` is the page size of lists. Raises
     ApiError and CommandError."""
     resource = place.served.resource
     known = KINDS.get((resource.group, resource.kind), _GENERIC)

@@ -1,4 +1,4 @@
-"""Everything that has no description of its own, custom resources above all: the fields of the object."""
+"""Describes kinds without their own describer, such as custom resources, by listing their fields."""
 
 from __future__ import annotations
 

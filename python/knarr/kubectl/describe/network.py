@@ -1,4 +1,4 @@
-"""Services and what leads to them: endpoints, ingresses, addresses, network policies."""
+"""Describes Services, endpoints, Ingresses, IP addresses and NetworkPolicies."""
 
 from __future__ import annotations
 
@@ -74,7 +74,6 @@ def _given(text: Text, spec: Object, fields: dict[str, str]) -> None:
 
 
 def _balanced(ingress: Object) -> str:
-    """The address of a load balancer."""
     if not ingress.get("ip"):
         return str(ingress.get("hostname", ""))
     return f"{ingress['ip']} ({ingress['ipMode']})" if "ipMode" in ingress else str(ingress["ip"])
@@ -235,7 +234,7 @@ def service_cidr(subject: Subject, text: Text) -> None:
 
 
 def conditions(text: Text, found: Sequence[Object]) -> None:
-    """With the times of their last change."""
+    """Write the conditions with their transition times."""
     rows = (
         (
             each["type"],

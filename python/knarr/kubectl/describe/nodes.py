@@ -1,4 +1,4 @@
-"""Nodes, and how much of them is taken."""
+"""Describes Nodes and their allocated resources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pods, and the templates from which others make them."""
+"""Describes pods and pod templates."""
 
 from __future__ import annotations
 

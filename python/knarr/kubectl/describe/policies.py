@@ -1,4 +1,4 @@
-"""What limits pods: namespaces with their quotas, limit ranges, disruption budgets, priorities."""
+"""Describes namespaces, quotas, limit ranges, disruption budgets and priority classes."""
 
 from __future__ import annotations
 

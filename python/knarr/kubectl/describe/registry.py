@@ -14,12 +14,11 @@ Events = Callable[[Subject], list[Object]]
 
 
 class Description(NamedTuple):
-    """write: everything but the events. versions: those of the API that it can read, best first. events: finds them;
-    None: kubectl shows none for this kind."""
+    """How to describe a kind."""
 
-    write: Write
-    versions: tuple[str, ...]
-    events: Events | None
+    write: Write  # everything but the events
+    versions: tuple[str, ...]  # those of the API that it can read, best first
+    events: Events | None  # finds them; None: kubectl shows none for this kind
 
 
 #: By API group and kind.

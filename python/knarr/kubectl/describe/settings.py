@@ -40,7 +40,7 @@ def config_map(subject: Subject, text: Text) -> None:
 
 @describes("", "Secret", events=None)
 def secret(subject: Subject, text: Text) -> None:
-    """A token of a ServiceAccount is shown: that is how people get at it."""
+    """A ServiceAccount's token is shown, because users rely on this to read it."""
     kind = subject.item.get("type", "")
     _head(subject, text)
     text.field("Type", kind)

@@ -15,11 +15,11 @@ from knarr.kubectl.session import Object, Session
 
 @dataclass(frozen=True, slots=True)
 class Subject:
-    """chunk: how many objects to request at once."""
+    """The object to describe."""
 
     session: Session
     item: Object
-    chunk: int
+    chunk: int  # how many objects to request at once
 
     @property
     def meta(self) -> Object:
@@ -41,7 +41,7 @@ class Subject:
 
     @property
     def namespace(self) -> str:
-        """Of a cluster-scoped object it is ""."""
+        """The namespace, or "" for a cluster-scoped object."""
         return self.meta.get("namespace") or ""
 
     def search(self, plural: str, api: str = "/api/v1", **query: str) -> list[Object]:

@@ -34,7 +34,7 @@ def written(time: str | None) -> str:
 
 
 def age(time: str | None) -> str:
-    """The time that has passed since."""
+    """The time that has passed since a timestamp."""
     return duration((datetime.now(UTC) - parsed(time)).total_seconds()) if time else "<unknown>"
 
 

@@ -321,7 +321,7 @@ def modes(found: Sequence[str] | None) -> str:
 
 
 def storage_class(volume: Object) -> str:
-    """Of a PersistentVolume or a claim. The annotation is older than the field, and wins."""
+    """The class of a PersistentVolume or claim. The legacy annotation takes precedence over the field."""
     meta: Object = volume.get("metadata") or {}
     found: str | None = (meta.get("annotations") or {}).get("volume.beta.kubernetes.io/storage-class")
     return volume["spec"].get("storageClassName", "") if found is None else found
@@ -359,7 +359,7 @@ def claim(text: Text, found: Object, *, template: bool = False) -> None:
 
 
 def phase(volume: Object) -> str:
-    """Of a PersistentVolume or a claim."""
+    """The phase of a PersistentVolume or claim."""
     deleted = volume["metadata"].get("deletionTimestamp")
     if deleted:
         return f"Terminating (lasts {age(deleted)})"

@@ -1,4 +1,4 @@
-"""What makes pods: Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, ReplicationController."""
+"""Describes Deployment, ReplicaSet, StatefulSet, DaemonSet, Job, CronJob, ReplicationController."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ def deployment(subject: Subject, text: Text) -> None:
 
 
 def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
-    """The one with the Deployment's current pod template, if there is one, and the others. Oldest first."""
+    """The ReplicaSet with the current pod template, if any, and the old ones, oldest first."""
     try:
         found = subject.search("replicasets", "/apis/apps/v1", labelSelector=selector_text(subject.spec["selector"]))
     except ApiError:

@@ -16,7 +16,7 @@ _SUFFIXES: Final = {"none": "", "client": " (dry run)", "server": " (server dry 
 
 
 def nodes(session: Session, line: Line) -> list[Item]:
-    """By name, or by --selector. Raises CommandError, ApiError."""
+    """The nodes selected by name or by --selector. Raises CommandError, ApiError."""
     flags, words = line.flags, line.words
     if not words and not flags.is_given("selector"):
         usage = line.command.rpartition(" ")[2]
@@ -42,7 +42,7 @@ def say(session: Session, item: Object, operation: str) -> None:
 
 
 def mark(session: Session, found: list[Item], *, unschedulable: bool) -> None:
-    """Keep new pods away from nodes, or allow them again. An error is printed, and the others have their turn."""
+    """Cordon or uncordon nodes. An error is printed, and the remaining nodes are still processed."""
     verb = "cordon" if unschedulable else "uncordon"
     how = dry_run(session.flags)
     for place, node, _ in found:

@@ -14,8 +14,8 @@ from knarr.kubectl.session import Object
 
 _WIDTH: Final = 80
 _BULLET: Final = re.compile(r"(\d+\.?|-|\*)\s")
-_LEVEL: Final = 3  # spaces before the fields of an object
-_ABOUT: Final = 5  # spaces before a description
+_LEVEL: Final = 3
+_ABOUT: Final = 5
 
 
 class OldExplainer:

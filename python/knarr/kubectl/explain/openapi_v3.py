@@ -35,7 +35,7 @@ class Explainer:
         self._recursive = recursive
 
     def text(self, schema: Object, path: Sequence[str], known: frozenset[str] = frozenset()) -> str:
-        """What there is to say about the field at a path. "": there is no such field."""
+        """The explanation of the field at a path, or "" if there is no such field."""
         name, resolved = self._resolved(schema)
         if not path:
             fields = self._fields(schema, 1)

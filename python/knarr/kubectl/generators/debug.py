@@ -36,9 +36,11 @@ _PROBES: Final = {"liveness": "livenessProbe", "readiness": "readinessProbe", "s
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """What the user wants. command: for the container; with arguments_only, arguments for its own command. images: new
-    images for the containers of a copy, `*` for all. keep: what a copy retains: labels, annotations, liveness,
-    readiness, startup, init-containers. custom: a strategic merge patch for the container, after the profile."""
+    """The options of `kubectl debug`.
+    command: for the container; with arguments_only, arguments for its own command.
+    images: new images for the containers of a copy, `*` for all.
+    keep: what a copy retains: labels, annotations, liveness, readiness, startup, init-containers.
+    custom: a strategic merge patch for the container, after the profile."""
 
     profile: str
     image: str = ""

@@ -56,7 +56,7 @@ def draft(session: Session, resource: Resource, meta: Object, **fields: Any) -> 
 
 
 def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
-    """Send a draft, and print what came of it. failure: how the message begins if the server refuses it. Raises
+    """Send a draft, and print the result. failure: how the message begins if the server refuses it. Raises
     CommandError, or ApiError without `failure`."""
     show = made_printer(session, done)
     show(send(session, resource, item, failure))
@@ -109,7 +109,7 @@ def template(containers: list[Object], *, restart: str = "", labels: Mapping[str
 
 
 def number_or_name(text: str) -> int | str:
-    """A port or an amount: Kubernetes has a type for both."""
+    """Parse an IntOrString, such as a port or an amount."""
     return int(text) if re.fullmatch(r"[+-]?\d+", text) else text
 
 

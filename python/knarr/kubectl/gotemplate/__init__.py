@@ -138,7 +138,7 @@ class _Parser:
     # nodes
 
     def body(self, ends: Sequence[str]) -> tuple[list[nodes.Node], str]:
-        """Up to one of the words, which is returned, too."""
+        """Parse nodes up to one of the keywords in `ends`. Returns the nodes and that keyword."""
         found: list[nodes.Node] = []
         size = len(self._variables)
         while True:

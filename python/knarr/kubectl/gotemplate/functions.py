@@ -142,7 +142,7 @@ def _length(item: Any) -> int:
 
 
 def _exists(item: Any, *indexes: Any) -> bool:
-    """kubectl's own: whether `index` would find something."""
+    """Whether `index` would find something. kubectl adds this function to Go's."""
     try:
         return _index(item, *indexes) is not None
     except FunctionError:
@@ -150,7 +150,7 @@ def _exists(item: Any, *indexes: Any) -> bool:
 
 
 def _decoded(text: Any) -> str:
-    """kubectl's own."""
+    """kubectl adds this function to Go's."""
     if not isinstance(text, str):
         raise FunctionError("invalid value; expected string")
     try:

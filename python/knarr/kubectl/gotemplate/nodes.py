@@ -24,11 +24,11 @@ class Continue(Exception):
 
 @dataclass(slots=True)
 class State:
-    """What a running template knows. variables: the innermost last."""
+    """What a running template knows."""
 
     templates: Mapping[str, Sequence[Node]]
     allow_missing: bool
-    variables: list[tuple[str, Any]]
+    variables: list[tuple[str, Any]]  # the innermost last
     out: list[str] = field(default_factory=list)
 
     def run(self, nodes: Sequence[Node], dot: Any) -> None:
@@ -149,7 +149,7 @@ class Call(Operand):
             raise self.fail(f"wrong number of args for {self.function}: got {len(values)}") from None
 
     def _first(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
-        """The arguments after the one that decides are not looked at."""
+        """Evaluate `and` or `or`, stopping at the argument that decides the result."""
         value: Any = None
         for argument in self.arguments:
             value = argument.value(state, dot)
@@ -160,11 +160,12 @@ class Call(Operand):
 
 @dataclass(slots=True)
 class Pipe(Operand):
-    """`$x := .a | printf "%s"`. declared: the variables. assigns: they exist already."""
+    """`$x := .a
+    printf "%s"`."""
 
     commands: Sequence[Call]
-    declared: Sequence[str]
-    assigns: bool
+    declared: Sequence[str]  # the variables
+    assigns: bool  # they exist already
     at: int
     text: str
 
@@ -198,12 +199,12 @@ class Action(Node):
 
 @dataclass(slots=True)
 class Branch(Node):
-    """if and with. moves_dot: the body's dot is the value."""
+    """An `if` or `with` block."""
 
     pipe: Pipe
     body: Sequence[Node]
     otherwise: Sequence[Node]
-    moves_dot: bool
+    moves_dot: bool  # the body's dot is the value
 
     def run(self, state: State, dot: Any) -> None:
         size = len(state.variables)
@@ -217,10 +218,10 @@ class Branch(Node):
 
 @dataclass(slots=True)
 class Range(Node):
-    """names: the variables for the item, or for its index and itself."""
+    """A `range` block."""
 
     pipe: Pipe
-    names: Sequence[str]
+    names: Sequence[str]  # the variables for the item, or for its index and itself
     body: Sequence[Node]
     otherwise: Sequence[Node]
 
@@ -257,7 +258,7 @@ class Range(Node):
 
 @dataclass(slots=True)
 class Jump(Node):
-    """break and continue."""
+    """A `break` or `continue`."""
 
     error: type[Exception]
 

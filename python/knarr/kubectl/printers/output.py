@@ -51,7 +51,7 @@ def _deprecate(flag: str, instead: str) -> None:
 
 
 def printer(session: Session, operation: str) -> Printer:
-    """For a command that changes objects. operation: what is said without -o: `pod/web created`."""
+    """The printer of a command that changes objects. operation: what is printed without -o: `pod/web created`."""
     flags = session.flags
     how = dry_run(flags) if "dry-run" in flags else "none"
     if how != "none":
@@ -65,7 +65,7 @@ def printer(session: Session, operation: str) -> Printer:
 
 
 def formatted(session: Session, output: str, allowed: tuple[str, ...] = _FORMATS, *, sort: bool = True) -> Printer:
-    """For every other format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
+    """The printer for an output format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
     CommandError."""
     name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
     if name not in allowed:
@@ -102,21 +102,21 @@ def items_of(item: Object) -> list[Object]:
 
 
 def encoded(item: Object, output: str, *, sort: bool = True) -> str:
-    """As JSON or YAML."""
+    """Encode an object as JSON or YAML."""
     if output == "yaml":
         return yaml_dump(item)
     return json_dumps(ordered(item) if sort else _kind_first(item), indent=4).decode() + "\n"
 
 
 def _kind_first(item: Object) -> Object:
-    """As the objects that kubectl knows itself begin."""
+    """Put the kind first, as kubectl does for built-in types."""
     if isinstance(item.get("items"), list):
         item = item | {"items": [_kind_first(each) for each in item["items"]]}
     return {key: item[key] for key in ("kind", "apiVersion") if key in item} | item
 
 
 def shown(item: Object, flags: Flags) -> Object:
-    """Without managedFields, unless the user wants to see them."""
+    """Remove managedFields, unless --show-managed-fields is set."""
     if flags.show_managed_fields:
         return item
     if "items" in item:

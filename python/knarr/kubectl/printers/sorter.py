@@ -30,7 +30,7 @@ def sort_objects(items: list[Object], path: str) -> None:
 
 
 def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
-    """Those without the field come first."""
+    """Objects that lack the field come first."""
     if not things:
         return []
     try:
@@ -46,10 +46,10 @@ def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T
 
 
 class _Key(NamedTuple):
-    """quantity: that of a text such as `500m`."""
+    """A sort key."""
 
     value: Any
-    quantity: Quantity | None
+    quantity: Quantity | None  # that of a text such as `500m`
 
 
 def _key(value: Any) -> _Key:

@@ -48,5 +48,4 @@ class Table:
 
 
 def visible(text: str) -> str:
-    """Without signs that would control the terminal."""
     return text.replace("\x1b", "^[").replace("\r", "\\r")

@@ -43,7 +43,7 @@ def _run(session: Session, place: Place) -> None:
 
 
 def _can_attach(pod: Object) -> bool:
-    """Ready, or already at its end."""
+    """Whether the pod is ready or has already ended."""
     conditions = {each["type"]: each["status"] for each in pod["status"].get("conditions") or ()}
     phase = pod["status"].get("phase")
     return phase in _ENDED or (phase == "Running" and conditions.get("Ready") == "True")

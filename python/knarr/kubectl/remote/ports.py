@@ -17,9 +17,9 @@ _LOCALHOST = ("127.0.0.1", "::1")
 
 
 class Port(NamedTuple):
-    """local 0: any free port."""
+    """A forwarded port."""
 
-    local: int
+    local: int  # 0 for any free port
     remote: int
 
 

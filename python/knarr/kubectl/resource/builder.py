@@ -44,11 +44,11 @@ Example resource specifications include:
 
 
 class Item(NamedTuple):
-    """One object. source: the file that it is from, or "" for one from the server."""
+    """One object."""
 
     place: Place
     object: Object
-    source: str = ""
+    source: str = ""  # the file that it is from, or "" for one from the server
 
 
 # ---- named on the command line ----
@@ -120,7 +120,7 @@ def _of_category(session: Session, word: str) -> list[str]:
 
 
 def use_kustomization(flags: Flags) -> None:
-    """Let the directory of -k stand for that of -f, so that only `documents` has to tell them apart."""
+    """Treat the directory of -k like one of -f, so that only `documents` has to tell them apart."""
     if flags.filename:
         raise CommandError("only one of -f or -k can be specified")
     if flags.recursive and flags.is_given("recursive"):
@@ -142,8 +142,8 @@ def manifests(
 
 
 def documents(session: Session, flags: Flags, errors: list[Exception] | None = None) -> Iterator[tuple[str, Object]]:
-    """The same objects as they are written, each with its file. Needs no server. A selector of the command counts for
-    their labels."""
+    """The objects exactly as written in the files, each with its file name, filtered by the command's selector. This
+    needs no server."""
     selector = flags.selector if "selector" in flags else ""
     if "kustomize" in flags and flags.kustomize:
         from knarr.kubectl.resource.kustomize import build
@@ -301,8 +301,8 @@ def find(
 
 
 def for_each(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
-    """Fetch each object that the command line names, and call `work` with it. An error does not keep the others from
-    their turn. Returns how many there were. Raises the errors."""
+    """Fetch each object that the command line names, and call `work` with it. An error does not stop the others.
+    Returns how many there were. Raises the errors."""
     errors: list[Exception] = []
     count = 0
     for target in find(session, line, lists=lists, errors=errors):
@@ -388,5 +388,5 @@ def _item(served: Served, item: Object, found: Object) -> Item:
 
 
 def typed(item: Object, found: Object) -> Object:
-    """An item of a list, which does not say its own apiVersion and kind."""
+    """Add apiVersion and kind, which the items of a list lack."""
     return {"apiVersion": found["apiVersion"], "kind": found["kind"].removesuffix("List")} | item

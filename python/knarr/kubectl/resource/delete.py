@@ -33,19 +33,18 @@ DELETE: Final = (
 
 _POLICIES: Final = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
 _FOREVER: Final = 7 * 24 * 3600.0
-_AT_ONCE: Final = 0.001  # look once
+_AT_ONCE: Final = 0.001
 _NOT_SUPPORTED: Final = 405
 
 
 @dataclass(frozen=True, slots=True)
 class How:
-    """How to delete. grace: seconds; negative: as the object says. dry: none, client or server. short: print only
-    names."""
+    """How to delete."""
 
     propagation: str = "Background"
-    grace: int = -1
-    dry: str = "none"
-    short: bool = False
+    grace: int = -1  # seconds; negative: as the object says
+    dry: str = "none"  # none, client or server
+    short: bool = False  # print only names
 
     @classmethod
     def of(cls, session: Session, flags: Flags, grace: int | None = None) -> How:

@@ -36,9 +36,9 @@ _SHELL_SIGNS: Final = "\"'\\"
 
 @dataclass
 class _Results:
-    """What came of one attempt. reasons: comments for the next one."""
+    """The result of one attempt."""
 
-    reasons: list[str] = field(default_factory=list)
+    reasons: list[str] = field(default_factory=list)  # comments to show in the next one
     retryable: bool = False
     missing: bool = False
 
@@ -136,7 +136,7 @@ def _submit_all(
 
 
 def _identity(item: Object) -> tuple[Any, ...]:
-    """Which object it is. A configuration that was applied has no uid."""
+    """The fields that identify an object. An applied configuration has no uid."""
     meta = item.get("metadata") or {}
     uid = meta.get("uid")
     return (uid,) if uid else (item.get("kind"), meta.get("namespace"), meta.get("name"))

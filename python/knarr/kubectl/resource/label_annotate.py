@@ -33,9 +33,9 @@ MARK: Final = (
 
 
 class Changes(NamedTuple):
-    """set: new values by name."""
+    """Changes to labels or annotations."""
 
-    set: dict[str, str]
+    set: dict[str, str]  # new values by name
     remove: list[str]
 
     def applied(self, item: Object, field: str, version: str) -> Object:

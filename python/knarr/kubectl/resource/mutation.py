@@ -97,7 +97,6 @@ def compact(value: object) -> str:
 
 
 def unannotated(item: Object) -> Object:
-    """The object without the annotation."""
     meta = item.get("metadata") or {}
     annotations = {name: text or "" for name, text in (meta.get("annotations") or {}).items() if name != LAST_APPLIED}
     return item | {"metadata": meta | {"annotations": annotations}}

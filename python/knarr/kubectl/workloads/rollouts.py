@@ -28,7 +28,7 @@ def check(line: Line) -> None:
 
 
 def check_kind(place: Place, what: str, long: str) -> None:
-    """what, long: what the command wants of the object, for its two messages."""
+    """Check that the command supports the kind. `what` and `long` name the operation in the two error messages."""
     resource = place.served.resource
     group, kind = resource.group, resource.kind
     if kind in ("Deployment", "DaemonSet", "StatefulSet"):
@@ -129,11 +129,11 @@ def _check_strategy(item: Object) -> None:
 
 
 class Revision(NamedTuple):
-    """template: of the pods. source: the object that keeps the revision."""
+    """A revision of a workload."""
 
     number: int
-    template: Object
-    source: Object
+    template: Object  # the pod template
+    source: Object  # the object that stores the revision
 
     @property
     def cause(self) -> str:
@@ -142,7 +142,7 @@ class Revision(NamedTuple):
 
 
 def revisions(session: Session, place: Place, item: Object) -> list[Revision]:
-    """From the oldest to the newest. Raises ApiError."""
+    """The workload's revisions, oldest first. Raises ApiError."""
     resource = REPLICA_SETS if item["kind"] == "Deployment" else CONTROLLER_REVISIONS
     query = {"labelSelector": selector_text(item["spec"]["selector"])}
     found = session.get(resource.path(place.namespace), query).get("items") or []

@@ -1,5 +1,4 @@
-"""HorizontalPodAutoscaler of autoscaling/v1: the form of v2 for clients that know of CPU only. The rest stands in
-annotations."""
+"""HorizontalPodAutoscaler of autoscaling/v1, which has only a CPU target. The other fields of v2 are annotations."""
 
 from knarr.declare import Kind, Storage, TypeRules, set_to, steps
 from knarr.declare.kind import status

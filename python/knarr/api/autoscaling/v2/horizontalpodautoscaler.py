@@ -1,4 +1,4 @@
-"""HorizontalPodAutoscaler: as many replicas as metrics ask for."""
+"""HorizontalPodAutoscaler: scales a workload according to metrics."""
 
 from knarr.declare import Kind
 from knarr.declare.kind import status

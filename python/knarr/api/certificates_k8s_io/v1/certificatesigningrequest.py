@@ -1,4 +1,4 @@
-"""CertificateSigningRequest: who wants to be known, by whom it is to be signed, and what became of it."""
+"""CertificateSigningRequest: asks a signer for a certificate, and records the approval and the result."""
 
 from __future__ import annotations
 

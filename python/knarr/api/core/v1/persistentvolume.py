@@ -94,7 +94,7 @@ def _changed(path: str) -> Node:
     return not_(same(path, f"old:{path}"))
 
 
-# The Secret for expansion may be added later, so that a volume from before a driver could expand is not stuck.
+# The Secret for expansion may be added later, so that volumes older than that driver feature can still expand.
 _EXPAND_SECRET = "spec.csi.controllerExpandSecretRef"
 _OTHER_SOURCE = any_of(
     *(_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),

@@ -1,4 +1,4 @@
-"""NodeMetrics: what a node uses now. Asked of the nodes, never stored (apiserver/routes/metrics.py)."""
+"""NodeMetrics: a node's current usage. It is read from the node, never stored (apiserver/routes/metrics.py)."""
 
 from knarr.declare import Kind
 

@@ -1,4 +1,4 @@
-"""PodMetrics: what the containers of a pod use now. Asked of the nodes, never stored (apiserver/routes/metrics.py)."""
+"""PodMetrics: a pod's current usage. It is read from its node, never stored (apiserver/routes/metrics.py)."""
 
 from knarr.declare import Kind
 

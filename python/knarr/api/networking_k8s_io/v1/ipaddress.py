@@ -1,4 +1,4 @@
-"""IPAddress: who holds an address of the cluster's, which is its name. A controller keeps those of Services."""
+"""IPAddress: records the owner of the cluster IP that is its name. A controller creates one for each Service."""
 
 from knarr.declare import NAME, Column, Kind
 from knarr.declare.rules import at, is_set, meta_create, meta_update, name, native, required, text, when

@@ -1,4 +1,4 @@
-"""ServiceCIDR: a range that Services get their addresses from. The one of the cluster's own is called `kubernetes`."""
+"""ServiceCIDR: a range that Services get their addresses from. The default one is named `kubernetes`."""
 
 from knarr.declare import AGE, NAME, Column, Kind, steps
 from knarr.declare.kind import status

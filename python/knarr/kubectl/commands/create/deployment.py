@@ -19,7 +19,7 @@ def _deployment(session: Session, line: Line) -> None:
     name, command, flags = name_of(line), line.words[1:], line.flags
     if len(flags.image) > 1 and command:
         raise CommandError("cannot specify multiple --image options and command")
-    ports = [flags.port if flags.port >= 0 else None] + [None] * len(flags.image)  # the port is the first one's
+    ports = [flags.port if flags.port >= 0 else None] + [None] * len(flags.image)  # only the first container gets it
     containers = [
         container(container_name(image), image, command, port=port)
         for image, port in zip(flags.image, ports, strict=False)

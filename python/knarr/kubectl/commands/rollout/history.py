@@ -49,7 +49,7 @@ def _text(found: list[Revision], *, detailed: bool) -> str:
 
 
 def _restored(item: Object, revision: Revision) -> Object:
-    """A ReplicaSet as it is; for others, the object as it was."""
+    """The ReplicaSet of a Deployment's revision. For other kinds, the object as it was at that revision."""
     if "revision" not in revision.source:
         return revision.source
     return item | {"spec": item["spec"] | {"template": revision.template}}

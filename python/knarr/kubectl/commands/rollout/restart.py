@@ -16,7 +16,7 @@ def _restart(session: Session, line: Line) -> None:
 
 
 def _change(item: Object) -> None:
-    """A new annotation makes the template another one."""
+    """Changing an annotation of the template triggers a rollout."""
     if item["kind"] not in ("Deployment", "DaemonSet", "StatefulSet"):
         raise CommandError("restarting is not supported")
     if item["spec"].get("paused"):

@@ -47,7 +47,7 @@ def _top(session: Session, line: Line) -> None:
 
 
 def _room(node: Object, field: str) -> Usage:
-    """What a node has. Only some nodes report their swap space."""
+    """A node's capacity or allocatable resources. Only some nodes report their swap space."""
     room = used([node["status"].get(field) or {}])
     del room["swap"]
     swap = ((node["status"].get("nodeInfo") or {}).get("swap") or {}).get("capacity")

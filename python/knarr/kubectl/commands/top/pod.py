@@ -13,7 +13,7 @@ from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
 from knarr.kubectl.session import Object, Params, Session
 
-_DELAY_SECONDS = 120  # a pod may need as long until its metrics are there
+_DELAY_SECONDS = 120  # how long a new pod may lack metrics
 
 
 def _top(session: Session, line: Line) -> None:
