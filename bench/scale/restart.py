@@ -18,7 +18,7 @@ from pathlib import Path
 
 from knarr import Client, _core
 from knarr.client import HttpClient, load_kubeconfig
-from knarr.load.host import connections
+from knarr.load.host import connection_budget
 from knarr.load.nodes import HollowNodes
 
 from bench.harness.results import KNARR, Figure, Unavailable, column
@@ -63,7 +63,7 @@ def measure(directory: Path) -> list[Figure]:
 
 
 async def hollow_nodes(client: HttpClient, count: int) -> HollowNodes:
-    shared = connections(count, WATCHES, 0)
+    shared = connection_budget(count, WATCHES, 0)
     nodes = HollowNodes(client, prefix=PREFIX, renewal=RENEWAL_SECONDS, watches=WATCHES, connections=shared)
     nodes.count = FIRST_NODE - 1
     await nodes.start()

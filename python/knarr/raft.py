@@ -83,7 +83,7 @@ class Member:
         this only if nobody else can reach the addresses. Raises OSError with one line that says what is wrong.
         """
         files = (tls.ca, tls.certificate, tls.key) if tls else None
-        member = {"name": name, "address": _numeric(address), "invitation": invitation, "tls": files}
+        member = {"name": name, "address": _numeric_address(address), "invitation": invitation, "tls": files}
         return cls(_core.Store.open(path, member=member))
 
     def propose(self, changes: Mapping[str, bytes | None], expect: Mapping[str, int] | None = None) -> int:
@@ -96,7 +96,7 @@ class Member:
             if isinstance(value, str):
                 raise TypeError(f"the value of {key!r} must be bytes or None, not str: use .encode()")
         puts = [(key.encode(), value) for key, value in changes.items()]
-        with translated():
+        with translate_errors():
             revision = self.records.change(puts, [(key.encode(), at) for key, at in (expect or {}).items()])
         if revision is None:
             raise Conflict(f"another change came first: {', '.join(expect or ())}")
@@ -106,15 +106,15 @@ class Member:
         """The value of a key and the revision of its last change, or None. Includes everything that any member has
         acknowledged before. Raises NoLeader."""
         start = key.encode()
-        with translated():
+        with translate_errors():
             rows, _ = self.records.read(start, start + b"\0")
         return (rows[0][1], rows[0][2]) if rows else None
 
     def read_all(self, prefix: str = "") -> tuple[dict[str, tuple[bytes, int]], int]:
         """All keys that begin with `prefix`, each in the form of `read`, and the revision to `watch` from. Raises
         NoLeader."""
-        with translated():
-            rows, revision = self.records.read(*span(prefix))
+        with translate_errors():
+            rows, revision = self.records.read(*prefix_range(prefix))
         return {key.decode(): (value, at) for key, value, at in rows}, revision
 
     def watch(self, prefix: str = "", since: int | None = None, seconds: float = WATCH_SECONDS) -> Iterator[Change]:
@@ -125,7 +125,7 @@ class Member:
     def _changes(self, prefix: str, after: int, seconds: float) -> Iterator[Change]:
         while True:
             try:
-                changes, after = self.records.changes(after, *span(prefix), seconds)
+                changes, after = self.records.changes(after, *prefix_range(prefix), seconds)
             except KeyError as cause:
                 raise TooOld(cause.args[0]) from None
             if not changes:
@@ -145,7 +145,7 @@ class Member:
         """Add a member, and return the invitation with which it opens its directory. It votes once it has caught up.
         Raises ValueError if the name is taken, NoLeader."""
         try:
-            return self.store.add_member(name, _numeric(address))
+            return self.store.add_member(name, _numeric_address(address))
         except RuntimeError as cause:
             raise NoLeader(str(cause)) from None
 
@@ -180,16 +180,16 @@ class Member:
 
 def restore(path: Path, saved: Path, name: str, address: str) -> None:
     """Make an empty directory the first member of a new group, with the data from `Member.save`. Raises OSError."""
-    _core.Store.restore(path, saved, name, _numeric(address))
+    _core.Store.restore(path, saved, name, _numeric_address(address))
 
 
-def _numeric(address: str) -> str:
+def _numeric_address(address: str) -> str:
     """Members know each other by IP address. `localhost` is the one name that never changes its meaning."""
     host, _, port = address.rpartition(":")
     return f"127.0.0.1:{port}" if host == "localhost" else address
 
 
-def span(prefix: str) -> tuple[bytes, bytes]:
+def prefix_range(prefix: str) -> tuple[bytes, bytes]:
     """The range of all keys that begin with `prefix`: its first key, and the first key after it (empty if there is
     none)."""
     start = prefix.encode()
@@ -198,7 +198,7 @@ def span(prefix: str) -> tuple[bytes, bytes]:
 
 
 @contextmanager
-def translated() -> Iterator[None]:
+def translate_errors() -> Iterator[None]:
     """Convert the core's errors to the classes of this module."""
     try:
         yield

@@ -23,19 +23,19 @@ def all_plugins() -> tuple[Plugin, ...]:
 
 
 def optional_plugins() -> tuple[Plugin, ...]:
-    return tuple(plugin for plugin in _declared() if plugin.optional)
+    return tuple(plugin for plugin in _load_plugins() if plugin.optional)
 
 
 def configured_plugins(settings: Mapping[str, Mapping[str, Any]]) -> tuple[Plugin, ...]:
     """The plugins with further settings, by name. An optional plugin runs if it is named."""
     return tuple(
         dataclasses.replace(plugin, settings={**plugin.settings, **settings.get(plugin.name, {})})
-        for plugin in _declared()
+        for plugin in _load_plugins()
         if plugin.name in settings or not plugin.optional
     )
 
 
-def _declared() -> tuple[Plugin, ...]:
+def _load_plugins() -> tuple[Plugin, ...]:
     found = []
     for info in pkgutil.iter_modules(__path__, __name__ + "."):
         if not info.name.rpartition(".")[2].startswith("_"):

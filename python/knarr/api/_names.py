@@ -18,20 +18,20 @@ def key(kind: Kind) -> str:
 
 
 @cache
-def _known() -> Mapping[str, Any]:
+def _names_table() -> Mapping[str, Any]:
     return dict(json.loads(package_file("api/_tables/kinds.json").read_bytes()))
 
 
 def built_in_groups() -> frozenset[str]:
     """The API groups of Kubernetes' own kinds; "" is the core group."""
-    return frozenset("/".join(name.split("/")[:-2]) for name in _known())
+    return frozenset("/".join(name.split("/")[:-2]) for name in _names_table())
 
 
 def complete(kind: Kind) -> Kind:
     """The kind with its names, scope, verbs, type and column descriptions. Kinds that Kubernetes does not have are
     returned unchanged.
     """
-    known = _known().get(key(kind))
+    known = _names_table().get(key(kind))
     if known is None:
         return kind
     return replace(

@@ -106,7 +106,7 @@ def read_webhook(path: str) -> str:
     if user.get("username") and (user.get("token") or user.get("tokenFile")):
         raise file.error((*user_at, "username"), "cannot be combined with a token")
     if name := user.pop("tokenFile", ""):
-        user["token"] = _referred(file, name, (*user_at, "tokenFile")).decode(errors="replace").strip()
+        user["token"] = _read_referenced_file(file, name, (*user_at, "tokenFile")).decode(errors="replace").strip()
     if not re.fullmatch(r"[ -~]*", user.get("token", "")):
         raise file.error(user_at, "the token must be one line of ASCII characters")
     flat = {
@@ -180,7 +180,7 @@ def _inline_pem(file: KubeFile, section: dict[str, Any], at: Steps, label: bytes
         return False
     at = at if name else (*at[:-1], f"{field}-data")
     try:
-        pem = _referred(file, name, at) if name else base64.b64decode("".join(data.split()), validate=True)
+        pem = _read_referenced_file(file, name, at) if name else base64.b64decode("".join(data.split()), validate=True)
     except (binascii.Error, UnicodeError):
         raise file.error(at, "is not base64") from None
     if label + b"-----" not in pem:
@@ -189,7 +189,7 @@ def _inline_pem(file: KubeFile, section: dict[str, Any], at: Steps, label: bytes
     return True
 
 
-def _referred(file: KubeFile, name: str, at: Steps) -> bytes:
+def _read_referenced_file(file: KubeFile, name: str, at: Steps) -> bytes:
     try:
         return kube_file.content_of(os.path.join(os.path.dirname(file.path), name))
     except KubeFileError as error:

@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from knarr.client.errors import InputError
-from knarr.client.jsonpath import JsonPath, OutOfBounds, PathError, relaxed
-from knarr.kits.text.gofmt import plain
+from knarr.client.jsonpath import JsonPath, OutOfBounds, PathError, normalize_path
+from knarr.kits.text.gofmt import format_value
 
 Test = Callable[[Mapping[str, Any]], bool]
 
@@ -33,7 +33,7 @@ def parse_condition(text: str, *, lenient: bool = False) -> Test | None:
     if not path:
         raise InputError("jsonpath expression cannot be empty")
     try:
-        parsed = JsonPath(relaxed(path.strip("'")))
+        parsed = JsonPath(normalize_path(path.strip("'")))
     except PathError as error:
         raise InputError(str(error)) from None
 
@@ -75,4 +75,4 @@ def _has_value(matches: list[list[Any]], expected: str | None, lenient: bool) ->
         if lenient:
             return str(value) == expected
         raise InputError("jsonpath leads to a nested object or list which is not supported")
-    return plain(value).strip() == expected.strip()
+    return format_value(value).strip() == expected.strip()

@@ -44,12 +44,12 @@ async def discover(client: Client) -> tuple[list[Served], list[str]]:
                 if version.get("freshness") == "Stale":
                     failures.append(f"{name}/{version['version']}: stale group discovery")
                 for entry in version.get("resources") or []:
-                    found.append(_served(name, version["version"], entry, entry["resource"] not in seen))
+                    found.append(_parse_resource(name, version["version"], entry, entry["resource"] not in seen))
                     seen.add(entry["resource"])
     return found, failures
 
 
-def _served(group: str, version: str, entry: dict[str, Any], preferred: bool) -> Served:
+def _parse_resource(group: str, version: str, entry: dict[str, Any], preferred: bool) -> Served:
     kind = (entry.get("responseKind") or {}).get("kind", "")
     plural = entry["resource"]
     names = {plural, kind.lower(), entry.get("singularResource") or "", *(entry.get("shortNames") or [])}
@@ -65,12 +65,14 @@ def _served(group: str, version: str, entry: dict[str, Any], preferred: bool) ->
     )
 
 
-def named(served: Iterable[Served], word: str) -> Served | None:
+def find_by_name(served: Iterable[Served], word: str) -> Served | None:
     """Find the resource for `word`: `pod`, `po`, `Deployment`, `deployments.apps`, `deployments.v1.apps`,
     `apps/v1/Deployment`. If there are several, the server's preferred one is used, as by kubectl."""
     if "/" in word:
         api_version, _, kind = word.rpartition("/")
-        return next((each for each in served if each.resource.api_version == api_version and _is(each, kind)), None)
+        return next(
+            (each for each in served if each.resource.api_version == api_version and _matches_kind(each, kind)), None
+        )
     name, _, group = word.lower().partition(".")
     candidates = [each for each in served if name in each.names]
     if not group:
@@ -83,5 +85,5 @@ def named(served: Iterable[Served], word: str) -> Served | None:
     return None
 
 
-def _is(each: Served, kind: str) -> bool:
+def _matches_kind(each: Served, kind: str) -> bool:
     return each.resource.kind == kind or kind.lower() in each.names

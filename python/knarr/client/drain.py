@@ -15,6 +15,7 @@ from knarr.client.errors import ApiError, NotFound, TooManyRequests
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Object
 from knarr.client.resources import DAEMON_SETS, PODS
+from knarr.kits.objects import find_controller
 from knarr.kits.text.gofmt import duration
 from knarr.kits.text.timestamps import parse_time
 
@@ -51,7 +52,7 @@ class Verdict(NamedTuple):
     error: str = ""
 
 
-async def judge(http: HttpClient, pod: Object, options: Options) -> Verdict:
+async def check_pod(http: HttpClient, pod: Object, options: Options) -> Verdict:
     """Decide whether to remove a pod, after reading its DaemonSet."""
     if name := _daemon_set(pod):
         try:
@@ -70,7 +71,7 @@ def verdict(pod: Object, options: Options, owner_error: ApiError | None = None) 
         if options.ignore_daemonsets:
             return Verdict(remove=False, warning="ignoring DaemonSet-managed Pods")
         return Verdict(remove=False, error="DaemonSet-managed Pods (use --ignore-daemonsets to ignore)")
-    for check in (_static, _local_storage, _unmanaged):
+    for check in (_check_static, _check_local_storage, _check_unmanaged):
         found = check(pod, options)
         if not found.remove:
             break
@@ -85,18 +86,18 @@ def is_overdue(pod: Object, options: Options) -> bool:
 
 def _daemon_set(pod: Object) -> str:
     """The name of the DaemonSet of a pod that has not ended, or ""."""
-    owner = _controller(pod)
+    owner = find_controller(pod["metadata"].get("ownerReferences"))
     if owner is None or (owner["apiVersion"], owner["kind"]) != ("apps/v1", "DaemonSet") or has_ended(pod):
         return ""
     return str(owner["name"])
 
 
-def _static(pod: Object, options: Options) -> Verdict:
+def _check_static(pod: Object, options: Options) -> Verdict:
     """A static pod can only be stopped by its own node."""
     return Verdict(remove=_MIRROR not in (pod["metadata"].get("annotations") or {}))
 
 
-def _local_storage(pod: Object, options: Options) -> Verdict:
+def _check_local_storage(pod: Object, options: Options) -> Verdict:
     local = any("emptyDir" in volume for volume in pod["spec"].get("volumes") or ())
     if not local or has_ended(pod):
         return Verdict()
@@ -105,17 +106,13 @@ def _local_storage(pod: Object, options: Options) -> Verdict:
     return Verdict(remove=False, error="Pods with local storage (use --delete-emptydir-data to override)")
 
 
-def _unmanaged(pod: Object, options: Options) -> Verdict:
+def _check_unmanaged(pod: Object, options: Options) -> Verdict:
     """A pod without a controller would not be recreated on another node."""
-    if has_ended(pod) or _controller(pod) is not None:
+    if has_ended(pod) or find_controller(pod["metadata"].get("ownerReferences")) is not None:
         return Verdict()
     if options.force:
         return Verdict(warning="deleting Pods that declare no controller")
     return Verdict(remove=False, error="cannot delete Pods that declare no controller (use --force to override)")
-
-
-def _controller(pod: Object) -> Object | None:
-    return next((each for each in pod["metadata"].get("ownerReferences") or () if each.get("controller")), None)
 
 
 def has_ended(pod: Object) -> bool:
@@ -175,7 +172,7 @@ async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Pr
                     attempts.append((time.monotonic() + _RETRY_SECONDS, pod))
             else:
                 leaving += [] if options.dry_run else [pod]
-        leaving = await _remaining(http, leaving, options, say, "evicted")
+        leaving = await _remaining_pods(http, leaving, options, say, "evicted")
         if leaving and time.monotonic() >= end:
             for pod in leaving:
                 which = f'pod "{pod["metadata"]["name"]}" in namespace "{pod["metadata"]["namespace"]}"'
@@ -196,14 +193,14 @@ async def _delete(http: HttpClient, pods: list[Object], options: Options, say: P
         except ApiError as error:
             yield error.message
             return
-    while not options.dry_run and (pods := await _remaining(http, pods, options, say, "deleted")):
+    while not options.dry_run and (pods := await _remaining_pods(http, pods, options, say, "deleted")):
         if time.monotonic() >= end:
             yield "context deadline exceeded"
             return
         await http.wire.sleep(_POLL_SECONDS)
 
 
-async def _remaining(
+async def _remaining_pods(
     http: HttpClient, pods: list[Object], options: Options, say: Print, operation: str
 ) -> list[Object]:
     """The pods that still exist. operation: what is said about the others."""

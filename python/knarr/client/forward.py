@@ -48,7 +48,7 @@ class Forwarder:
         self._http, self._path, self._listener = http, f"{path}?ports={port}", listener
         self._on_connection, self._on_error = on_connection, on_error
         self._is_closed = False
-        self._acceptor = _thread(self._accept)
+        self._acceptor = _start_thread(self._accept)
 
     def close(self) -> None:
         """Accept no more connections. Open ones continue to their end."""
@@ -66,16 +66,16 @@ class Forwarder:
             except OSError as error:
                 return None if self._is_closed else self._on_error(str(error))
             self._on_connection()
-            _thread(self._carry, connection)
+            _start_thread(self._forward, connection)
 
-    def _carry(self, connection: socket.socket) -> None:
+    def _forward(self, connection: socket.socket) -> None:
         with connection:
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             try:
                 channels = self._do(self._http.transport.socket, self._path, _PROTOCOL)
             except ApiError as failure:
                 return self._on_error(str(failure))
-            sender = _thread(self._send, connection, channels)
+            sender = _start_thread(self._send, connection, channels)
             error = self._receive(connection, channels)
             with suppress(OSError):  # the client has reset the connection
                 connection.shutdown(socket.SHUT_RDWR)
@@ -111,7 +111,7 @@ class Forwarder:
         return finish(self._http.wire.do(method, *arguments))
 
 
-def _thread(work: Callable[..., None], *arguments: Any) -> threading.Thread:
+def _start_thread(work: Callable[..., None], *arguments: Any) -> threading.Thread:
     thread = threading.Thread(target=work, args=arguments, name="knarr-port-forward", daemon=True)
     thread.start()
     return thread

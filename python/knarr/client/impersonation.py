@@ -8,7 +8,7 @@ from urllib.parse import quote
 Headers = tuple[tuple[str, str], ...]
 
 
-def impersonating(
+def with_impersonation(
     headers: Headers, user: str, uid: str, groups: Iterable[str], extra: Mapping[str, Iterable[str]] | None = None
 ) -> Headers:
     """`headers` with the given parts of an identity. Each part that is not empty replaces the one in `headers`."""

@@ -6,7 +6,7 @@ import re
 from typing import Any, Final
 
 from knarr.codec import json_dumps
-from knarr.kits.text.gofmt import ordered, plain, type_name
+from knarr.kits.text.gofmt import format_value, sort_keys, type_name
 from knarr.values import JsonPath as Template
 
 _RELAXED: Final = re.compile(r"\{\.?([^{}]+)\}|\.?([^{}]+)")
@@ -41,25 +41,25 @@ class JsonPath:
                 case "slice", value:
                     raise PathError(f"{type_name(value)} is not array or slice") from None
                 case "filter", value:
-                    raise PathError(f"{plain(value)} is not array or slice and cannot be filtered") from None
+                    raise PathError(f"{format_value(value)} is not array or slice and cannot be filtered") from None
             raise PathError(str(error)) from None
 
     def text(self, data: Any) -> str:
-        return "".join(" ".join(map(printed, values)) for values in self.find(data))
+        return "".join(" ".join(map(format_result, values)) for values in self.find(data))
 
     def json(self, data: Any) -> str:
         """The results of `find`, as JSON lists."""
-        return "".join(json_dumps(ordered(values), indent=4).decode() + "\n" for values in self.find(data))
+        return "".join(json_dumps(sort_keys(values), indent=4).decode() + "\n" for values in self.find(data))
 
 
-def printed(value: Any) -> str:
+def format_result(value: Any) -> str:
     """Objects and lists as JSON, everything else as text."""
     if isinstance(value, dict | list):
-        return json_dumps(ordered(value)).decode()
-    return "null" if value is None else plain(value)
+        return json_dumps(sort_keys(value)).decode()
+    return "null" if value is None else format_value(value)
 
 
-def relaxed(text: str) -> str:
+def normalize_path(text: str) -> str:
     """A path as users write it for --sort-by or a column, in braces: `a.b`, `.a.b` and `{a.b}` are `{.a.b}`. Raises
     PathError."""
     if not text:

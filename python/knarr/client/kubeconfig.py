@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from knarr.client.impersonation import Headers, impersonating
+from knarr.client.impersonation import Headers, with_impersonation
 from knarr.client.kubeconfig_file import SECTIONS, read
 from knarr.client.kubeconfig_file import ConfigError as ConfigError
 from knarr.kits.objects import Object
@@ -133,7 +133,7 @@ def in_cluster(folder: Path = IN_CLUSTER) -> Connection:
     )
 
 
-def nearest(word: str, known: Iterable[str]) -> str:
+def did_you_mean(word: str, known: Iterable[str]) -> str:
     """`; did you mean 'x'?`, or "" if there is no similar word."""
     from difflib import get_close_matches
 
@@ -161,13 +161,13 @@ def _context(merged: Object, name: str, cluster: str, user: str, where: str) -> 
         known = ", ".join(merged["contexts"]) or "none"
         kind = ConfigError if user else NoContextError  # --server must not make it forget the user
         raise kind(f"{where}: no current context; choose one of its contexts ({known})")
-    chosen = _named(merged, "contexts", name, where) if name else {}
+    chosen = _find_entry(merged, "contexts", name, where) if name else {}
     return chosen | {field: value for field, value in (("cluster", cluster), ("user", user)) if value}
 
 
 def _connection(merged: Object, chosen: Object, where: str) -> Connection:
-    cluster = _named(merged, "clusters", chosen["cluster"], where)
-    user: Object = _named(merged, "users", chosen["user"], where) if chosen.get("user") else {"": Path()}
+    cluster = _find_entry(merged, "clusters", chosen["cluster"], where)
+    user: Object = _find_entry(merged, "users", chosen["user"], where) if chosen.get("user") else {"": Path()}
     if "auth-provider" in user:
         raise ConfigError(
             f"{where}: user {chosen['user']!r} needs 'auth-provider', which is not supported: "
@@ -210,18 +210,18 @@ def _impersonation(user: Object, where: str) -> Headers:
     for values in ([name, uid], groups, *extra.values()):
         if not isinstance(values, list) or not all(isinstance(value, str) for value in values):
             raise ConfigError(f"{where}: 'as' and 'as-uid' take a string; groups and extra values, a list of strings")
-    return impersonating((), name, uid, groups, extra)
+    return with_impersonation((), name, uid, groups, extra)
 
 
-def _named(merged: Object, section: str, name: str, where: str) -> Object:
+def _find_entry(merged: Object, section: str, name: str, where: str) -> Object:
     known: Object = merged[section]
     if name in known:
         found: Object = known[name]
         return found
-    raise ConfigError(f"{where}: {section} has no {name!r}{nearest(name, known) or _listed(known)}")
+    raise ConfigError(f"{where}: {section} has no {name!r}{did_you_mean(name, known) or _format_names(known)}")
 
 
-def _listed(known: Iterable[str]) -> str:
+def _format_names(known: Iterable[str]) -> str:
     names = ", ".join(known)
     return f"; it has {names}" if names else ""
 
@@ -291,7 +291,7 @@ def _proxy_of_environment(server: str) -> str:
         entry = entry.strip()
         if entry and (entry == "*" or host == entry.lstrip(".") or host.endswith(f".{entry.lstrip('.')}")):
             return ""
-        if "/" in entry and _within(host, entry):
+        if "/" in entry and _in_network(host, entry):
             return ""
     return proxy if "://" in proxy else f"http://{proxy}"
 
@@ -316,7 +316,7 @@ def _is_this_host(host: str) -> bool:
     return True
 
 
-def _within(host: str, network: str) -> bool:
+def _in_network(host: str, network: str) -> bool:
     from ipaddress import ip_address, ip_network
 
     try:

@@ -25,7 +25,7 @@ from knarr.kits.text.timestamps import parse_time
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
 _KEEPALIVE_SECONDS_MAX: Final = 32767  # Linux accepts no more
 #: Headers that concern one connection only, and those that are written anew.
-_DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
+_HOP_BY_HOP_HEADERS: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
 
 class _Login(NamedTuple):
@@ -49,7 +49,7 @@ class Head:
     def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
         """Encode the head. The given headers replace those with the same name, and the hop-by-hop headers."""
         own = list(headers)
-        dropped = _DROPPED | {name.lower() for name, _ in own}
+        dropped = _HOP_BY_HOP_HEADERS | {name.lower() for name, _ in own}
         kept = [pair for pair in self.headers if pair[0].lower() not in dropped]
         lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own, *kept])]
         return "\r\n".join([*lines, "", ""]).encode("latin-1")
@@ -115,7 +115,7 @@ class Tunnel:
         if found.exec:
             now = datetime.now(UTC)
             if self._login is None or (self._login.expires and self._login.expires < now + _EXPIRY_MARGIN):
-                self._login = _ask(found.exec)
+                self._login = _run_plugin(found.exec)
             return self._login
         token = Path(found.token_file).read_text().strip() if found.token_file else found.token
         return _Login(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
@@ -149,7 +149,7 @@ async def server_time(connection: Connection, timeout_seconds: float) -> datetim
     return parsedate_to_datetime(date) if date else None
 
 
-def _ask(plugin: dict[str, Any]) -> _Login:
+def _run_plugin(plugin: dict[str, Any]) -> _Login:
     """Run a credential plugin. Source: client-go `plugin/pkg/client/auth/exec`."""
     command = [plugin["command"], *plugin["arguments"]]
     environment = os.environ | dict(plugin["environment"]) | {"KUBERNETES_EXEC_INFO": plugin["info"]}

@@ -28,13 +28,13 @@ def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: Skip | None =
     root = target.resolve()
     for member in archive:
         if skip is None:
-            _write_exactly(archive, member, top, root)
+            _write_with_metadata(archive, member, top, root)
             continue
-        steps = _steps(top, member.name)
-        if member.issym() or ".." in steps or (member.islnk() and ".." in _steps(top, member.linkname)):
+        steps = _relative_parts(top, member.name)
+        if member.issym() or ".." in steps or (member.islnk() and ".." in _relative_parts(top, member.linkname)):
             skip(member, os.path.normpath(target.joinpath(*steps)))
         else:
-            original = root.joinpath(*_steps(top, member.linkname)) if member.islnk() else None
+            original = root.joinpath(*_relative_parts(top, member.linkname)) if member.islnk() else None
             _write(archive, member, root.joinpath(*steps), original)
 
 
@@ -51,7 +51,7 @@ def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, origin
                 shutil.copyfileobj(content, file)
 
 
-def _write_exactly(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str, root: Path) -> None:
+def _write_with_metadata(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str, root: Path) -> None:
     path = _destination(root, top, member.name)
     if member.isdir():
         return _write(archive, member, path, None)
@@ -78,7 +78,7 @@ def _write_exactly(archive: tarfile.TarFile, member: tarfile.TarInfo, top: str, 
     os.utime(path, (member.mtime, member.mtime))
 
 
-def _steps(top: str, name: str) -> tuple[str, ...]:
+def _relative_parts(top: str, name: str) -> tuple[str, ...]:
     """The parts of an entry's name below `top`."""
     path = PurePosixPath(name.lstrip("/"))
     if not path.is_relative_to(top):
@@ -88,7 +88,7 @@ def _steps(top: str, name: str) -> tuple[str, ...]:
 
 def _destination(root: Path, top: str, name: str) -> Path:
     path = root
-    for step in _steps(top, name):
+    for step in _relative_parts(top, name):
         if step == ".." or path.is_symlink():
             raise UnsafeArchiveError(f"{name} would be written through `..` or a symbolic link")
         path /= step

@@ -49,11 +49,11 @@ def default_container(pod: Object, tell: Callable[[str], None] | None) -> str:
 def first_container(pod: Object, tell: Callable[[str], None] | None) -> str:
     name: str = pod["spec"]["containers"][0]["name"]
     if tell is not None and len(containers(pod)) > 1:
-        tell(f'Defaulted container "{name}" out of: {_listed(pod["spec"])}')
+        tell(f'Defaulted container "{name}" out of: {_format_containers(pod["spec"])}')
     return name
 
 
-def _listed(spec: Object) -> str:
+def _format_containers(spec: Object) -> str:
     kinds = {"containers": "", "ephemeralContainers": " (ephem)", "initContainers": " (init)"}
     return ", ".join(f"{each['name']}{note}" for kind, note in kinds.items() for each in spec.get(kind) or [])
 
@@ -123,7 +123,7 @@ def by_logging(pod: Object) -> tuple[Any, ...]:
     restarts, sidecar_restarts = _restarts(pod)
     rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(_phase(pod), 0)
     ready = _ready_since(pod)
-    return _unassigned(pod), rank, ready is None, ready or 0, -restarts, -sidecar_restarts, _created(pod)
+    return _is_unassigned(pod), rank, ready is None, ready or 0, -restarts, -sidecar_restarts, _created(pod)
 
 
 def by_activity(pod: Object) -> tuple[Any, ...]:
@@ -132,10 +132,10 @@ def by_activity(pod: Object) -> tuple[Any, ...]:
     deleted = pod["metadata"].get("deletionTimestamp")
     ready = _ready_since(pod)
     leaving = -seconds_or_zero(deleted) if deleted else 0
-    return _unassigned(pod), rank, ready is None, bool(deleted), leaving, ready or 0, *_restarts(pod), _created(pod)
+    return _is_unassigned(pod), rank, ready is None, bool(deleted), leaving, ready or 0, *_restarts(pod), _created(pod)
 
 
-def _unassigned(pod: Object) -> bool:
+def _is_unassigned(pod: Object) -> bool:
     return not pod["spec"].get("nodeName")
 
 

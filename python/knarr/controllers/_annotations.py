@@ -8,7 +8,7 @@ NUMBER_MAX: Final = 2**63 - 1
 _DIGITS_MAX: Final = len(str(NUMBER_MAX))
 
 
-def number(text: str | None, default: int = 0) -> int:
+def parse_number(text: str | None, default: int = 0) -> int:
     """A decimal number without a sign that fits into an int64, or the default."""
     if not text or len(text) > _DIGITS_MAX or not text.isascii() or not text.isdigit():
         return default

@@ -24,16 +24,16 @@ def find_resource(views: Views, reference: Object) -> Resource | None:
 
 
 def has_scale(views: Views, resource: Resource) -> bool:
-    listed = _listed(views, resource.group, resource.version)
+    listed = _discover_resources(views, resource.group, resource.version)
     return any(one["name"] == f"{resource.plural}/scale" and one["kind"] == "Scale" for one in listed)
 
 
 def _resource_in(views: Views, group: str, version: str, kind: str) -> Resource | None:
-    listed = _listed(views, group, version)
+    listed = _discover_resources(views, group, version)
     plural = next((one["name"] for one in listed if one["kind"] == kind and "/" not in one["name"]), None)
     return None if plural is None else Resource(group, version, plural, kind)
 
 
-def _listed(views: Views, group: str, version: str) -> list[Object]:
+def _discover_resources(views: Views, group: str, version: str) -> list[Object]:
     (served,) = views.ask(Question(f"/apis/{group}/{version}" if group else f"/api/{version}"))
     return [] if isinstance(served, ApiError) else served.get("resources") or []

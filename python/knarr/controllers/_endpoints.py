@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 
-CHANGED: Final = "endpoints.kubernetes.io/last-change-trigger-time"
+TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
 
 
 class Service(NamedTuple):
@@ -80,21 +80,21 @@ POD_FIELDS = (
 )
 
 
-def changed_at(service: Service, pods: Iterable[Pod]) -> Object:
+def trigger_time_annotation(service: Service, pods: Iterable[Pod]) -> Object:
     """The annotation with the time of the change that caused this write. Proxies use it to measure their delay."""
     times = (time for time in (service.created, *(pod.ready_since for pod in pods)) if time)
     latest = max(times, default="")
-    return {CHANGED: latest} if latest else {}
+    return {TRIGGER_TIME: latest} if latest else {}
 
 
-def belongs(pod: Pod, service: Service, *, terminating: bool) -> bool:
+def is_endpoint(pod: Pod, service: Service, *, terminating: bool) -> bool:
     """Whether the pod is an endpoint at all. terminating: include pods that are being deleted (slices mark them)."""
     if not pod.ips or pod.phase in ("Succeeded", "Failed"):
         return False
     return pod.deleted is None or terminating or bool(service.not_ready_too)
 
 
-class PortTexts:
+class PortEncoder:
     """The ports of pods as endpoints of one Service, as JSON. Pods with the same numbers share the work."""
 
     def __init__(self, service: Service) -> None:
@@ -129,11 +129,11 @@ def _ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object
     return ports
 
 
-def target(pod: Pod) -> Object:
+def target_ref(pod: Pod) -> Object:
     return {"kind": "Pod", "namespace": pod.namespace, "name": pod.name, "uid": pod.uid}
 
 
-def named(pod: Pod, service: Service) -> str:
+def dns_hostname(pod: Pod, service: Service) -> str:
     """The pod's host name in the DNS names of the service, "" for none."""
     return pod.hostname if pod.hostname and pod.subdomain == service.name else ""
 

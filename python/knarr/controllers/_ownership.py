@@ -25,13 +25,13 @@ class Row(Protocol):
 R = TypeVar("R", bound=Row)
 
 
-def beside(owner: Row, rows: Iterable[R]) -> list[R]:
+def in_same_namespace(owner: Row, rows: Iterable[R]) -> list[R]:
     """The rows in the owner's namespace. An object in any other can name its uid too, but does not belong to it."""
     return [row for row in rows if row.namespace == owner.namespace]
 
 
 def controlled(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
-    """Like `beside`, for kinds with free-form JSON: an object of another namespace is not even decoded, which could
+    """Like `in_same_namespace`, for kinds with free-form JSON. Other namespaces are not even decoded, which could
     fail. The controller must also watch the kind as `Identity`."""
     names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from datetime import datetime, timedelta
 from typing import Any, Final
 
@@ -41,3 +42,10 @@ def available_in(ready: str | None, since: str | None, min_ready: int, now: date
     if begin is None:
         return None
     return max(0.0, (begin + timedelta(seconds=min_ready) - now).total_seconds())
+
+
+def resolve_percentage(value: int | str | None, total: int) -> int:
+    """An IntOrString, applied to a total and rounded up."""
+    if isinstance(value, str):
+        return math.ceil(int(value.removesuffix("%")) * total / 100)
+    return int(value or 0)

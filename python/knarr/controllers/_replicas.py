@@ -17,7 +17,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import PODS
-from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._ownership import adoptable, in_same_namespace
 from knarr.controllers._pods import available_in, burst, pod_of
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, condition, controller_reference, release, split
@@ -70,7 +70,7 @@ class Pod(NamedTuple):
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
 
 
-class Alike(NamedTuple):
+class PodGroup(NamedTuple):
     """The pods of one owner that are counted together."""
 
     number: int
@@ -80,7 +80,7 @@ class Alike(NamedTuple):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
 
 
-class ReadySince(NamedTuple):
+class ReadyGroup(NamedTuple):
     """Pods that became ready in the same second; needed only if a pod must be ready for some time to count as
     available."""
 
@@ -91,7 +91,7 @@ class ReadySince(NamedTuple):
     ready_since: Annotated[str | None, "status.conditions[type=Ready].lastTransitionTime"]
 
 
-class Related(NamedTuple):
+class OwnerParent(NamedTuple):
     """The controller of an owner; needed only when pods are deleted."""
 
     namespace: str
@@ -119,13 +119,13 @@ class Replicas:
             account=account,
             watches=(
                 Watch(self.resource, Owner, (Itself(),)),
-                Watch(self.resource, Related),
+                Watch(self.resource, OwnerParent),
                 Watch(
                     PODS,
                     Pod,
                     (ItsController(kind, fields=_POD_FIELDS), selected),
                     labels=True,
-                    counts=(Alike, ReadySince),
+                    counts=(PodGroup, ReadyGroup),
                 ),
             ),
             writes=(
@@ -144,20 +144,22 @@ class Replicas:
         if found is None:
             return plan
         selector = self.selector(found)
-        if found.deleted is None and (claims := self._claims(views, found, selector)):
+        if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
             return Plan(claims)  # the counts depend on them, and their changes wake the key again
         work = _Work(self.resource, views, plan, found, selector, now)
-        active = [alike for alike in views.counts(Alike).of(found.uid, selector, found.namespace) if _active(alike)]
+        active = [
+            alike for alike in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(alike)
+        ]
         if found.deleted is None:
-            _manage(work, sum(alike.number for alike in active))
-        _status(work, active)
+            _scale_pods(work, sum(alike.number for alike in active))
+        _write_status(work, active)
         return plan
 
-    def _claims(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
+    def _adopt_and_release(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
         """Writes that release and adopt active pods."""
         pods = views[Pod]
-        strays = beside(found, filter(_active, pods.strays(found.uid, selector)))
-        orphans = adoptable(views, self.resource, found, filter(_active, pods.orphans(selector, found.namespace)))
+        strays = in_same_namespace(found, filter(_is_active, pods.strays(found.uid, selector)))
+        orphans = adoptable(views, self.resource, found, filter(_is_active, pods.orphans(selector, found.namespace)))
         owner = controller_reference(self.resource, found.name, found.uid)
         return [
             *(release(PODS, pod.namespace, pod.name, pod.uid, found.uid) for pod in strays),
@@ -183,11 +185,11 @@ class _Work:
     now: datetime
 
 
-def _active(pod: Pod | Alike | ReadySince) -> bool:
+def _is_active(pod: Pod | PodGroup | ReadyGroup) -> bool:
     return pod.deleted is None and pod.phase not in ("Succeeded", "Failed")
 
 
-def _manage(work: _Work, active: int) -> None:
+def _scale_pods(work: _Work, active: int) -> None:
     """Writes that create or delete pods until the number is right. If one fails, the status says so."""
     plan, found = work.plan, work.found
     wanted = 1 if found.replicas is None else found.replicas
@@ -203,8 +205,10 @@ def _manage(work: _Work, active: int) -> None:
             )
     elif missing < 0:
         strays = {pod.uid for pod in work.views[Pod].strays(found.uid, work.selector)}
-        owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _active(pod)]
-        ranked = rank(beside(found, owned), _related(work.views, found), work.now, found.min_ready or 0)
+        owned = [pod for pod in work.views[Pod].controlled_by(found.uid) if pod.uid not in strays and _is_active(pod)]
+        ranked = rank(
+            in_same_namespace(found, owned), _related_pods_per_node(work.views, found), work.now, found.min_ready or 0
+        )
         for pod in ranked[: min(-missing, _BURST)]:
             done = Event(regarding, "SuccessfulDelete", f"Deleted pod: {pod.name}")
             failed = Event(regarding, "FailedDelete", "Error deleting: {error}", "Warning")
@@ -224,18 +228,18 @@ def _manage(work: _Work, active: int) -> None:
         plan.report.append(f"{active} pods, {wanted} wanted")
 
 
-def _related(views: Views, found: Owner) -> Counter[str]:
+def _related_pods_per_node(views: Views, found: Owner) -> Counter[str]:
     """The number of active pods per node, of this owner and its siblings (other sets of the same Deployment). Pods that
     share a node are deleted first."""
     count: Counter[str] = Counter()
     members = {found.uid}
-    owners = views[Related].of_uid(found.uid)
+    owners = views[OwnerParent].of_uid(found.uid)
     for owner in (owners.owners if owners else None) or ():
         if owner.get("controller"):
-            members.update(row.uid for row in beside(found, views[Related].controlled_by(owner["uid"])))
+            members.update(row.uid for row in in_same_namespace(found, views[OwnerParent].controlled_by(owner["uid"])))
     for member in members:
-        for pod in beside(found, views[Pod].controlled_by(member)):
-            if pod.node and _active(pod):
+        for pod in in_same_namespace(found, views[Pod].controlled_by(member)):
+            if pod.node and _is_active(pod):
                 count[pod.node] += 1
     return count
 
@@ -282,12 +286,12 @@ def _cost(text: str | None) -> int:
         return 0
 
 
-def _available(work: _Work, ready: int) -> int:
+def _count_available(work: _Work, ready: int) -> int:
     """The number of available pods. The plan requeues when the next one becomes available."""
     min_ready = work.found.min_ready or 0
     if not min_ready:
         return ready
-    groups = filter(_active, work.views.counts(ReadySince).of(work.found.uid, work.selector, work.found.namespace))
+    groups = filter(_is_active, work.views.counts(ReadyGroup).of(work.found.uid, work.selector, work.found.namespace))
     waits = [(available_in(group.ready, group.ready_since, min_ready, work.now), group.number) for group in groups]
     later = [wait for wait, _ in waits if wait]
     if later:
@@ -295,7 +299,7 @@ def _available(work: _Work, ready: int) -> int:
     return sum(number for wait, number in waits if wait == 0.0)
 
 
-def _status(work: _Work, active: list[Alike]) -> None:
+def _write_status(work: _Work, active: list[PodGroup]) -> None:
     resource, plan, found, now = work.resource, work.plan, work.found, work.now
     template = (((found.template or {}).get("metadata") or {}).get("labels") or {}).items()
     ready = sum(alike.number for alike in active if alike.ready == "True")
@@ -303,7 +307,7 @@ def _status(work: _Work, active: list[Alike]) -> None:
         "replicas": sum(alike.number for alike in active),
         "fullyLabeledReplicas": sum(alike.number for alike in active if template <= (alike.labels or {}).items()),
         "readyReplicas": ready,
-        "availableReplicas": _available(work, ready),
+        "availableReplicas": _count_available(work, ready),
         "observedGeneration": found.generation or 0,
     }
     before = found.status or {}

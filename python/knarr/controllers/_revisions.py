@@ -49,7 +49,7 @@ class Revision(NamedTuple):
         return (self.labels or {}).get(label, self.name)
 
 
-class Set(Protocol):
+class RevisionOwner(Protocol):
     """The fields of a StatefulSet or a DaemonSet that are read here."""
 
     @property
@@ -69,7 +69,7 @@ class Set(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Newest:
+class LatestRevision:
     """The revision of a set's template."""
 
     name: str
@@ -78,7 +78,7 @@ class Newest:
     duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 
 
-def watches(resource: Resource, row: type[Set]) -> tuple[Watch, Watch]:
+def watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]:
     """Revisions wake their set, and the sets that may adopt them or are waiting for their name."""
     selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
     owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))
@@ -114,7 +114,7 @@ def _fnv1(value: int, text: bytes) -> int:
     return value
 
 
-def history(views: Views, plan: Plan, resource: Resource, found: Set) -> list[Revision]:
+def history(views: Views, plan: Plan, resource: Resource, found: RevisionOwner) -> list[Revision]:
     """The revisions of a set, oldest template first. Those without a controller are adopted."""
     lens = views[Revision]
     revisions = controlled(views, Revision, found.namespace, found.uid)
@@ -125,7 +125,9 @@ def history(views: Views, plan: Plan, resource: Resource, found: Set) -> list[Re
     return sorted(revisions, key=lambda row: (row.number or 0, row.created or "", row.name))
 
 
-def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: list[Revision], label: str) -> Newest:
+def newest(
+    views: Views, plan: Plan, resource: Resource, found: RevisionOwner, revisions: list[Revision], label: str
+) -> LatestRevision:
     """The revision of the current template. It is created if there is none. If the set returned to an old template, its
     revision gets the highest number. label: the label with a revision's hash."""
     template = (found.spec or {}).get("template") or {}
@@ -141,7 +143,7 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
             plan.writes.append(
                 Write("patch", CONTROLLER_REVISIONS, same.namespace, same.name, {"revision": number}, uid=same.uid)
             )
-        return Newest(same.name, same.hash(label), collisions, tuple(equal[:-1]))
+        return LatestRevision(same.name, same.hash(label), collisions, tuple(equal[:-1]))
     for digest in data_hashes(data, collisions):
         name = f"{found.name[:_PREFIX_MAX]}-{digest}"
         taken = views[Revision].get(found.namespace, name)
@@ -149,7 +151,7 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
             break
         if taken.data == data:
             # An earlier set with this name still owns the revision. Choosing another name would restart adopted pods.
-            return Newest(name, digest, collisions)
+            return LatestRevision(name, digest, collisions)
         collisions += 1
     metadata: Object = {
         "name": name,
@@ -166,10 +168,10 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
         "revision": number,
     }
     plan.writes.append(Write("create", CONTROLLER_REVISIONS, found.namespace, body=body))
-    return Newest(name, digest, collisions)
+    return LatestRevision(name, digest, collisions)
 
 
-def forget(found: Set, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
+def prune_history(found: RevisionOwner, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
     """Deletes the oldest revisions beyond the set's history limit. past: those that count; used: the names of those
     among them that must be kept."""
     limit = (found.spec or {}).get("revisionHistoryLimit")

@@ -115,7 +115,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     namespace, name = split(key)
     if namespace:
         claim = views[Claim].get(namespace, name)
-        if claim is not None and _attachable(views, plan, claim) is not None:
+        if claim is not None and _attachable_volume(views, plan, claim) is not None:
             pods = [pod for pod in views[Pod].in_namespace(namespace) if claim in _claims(views, pod)]
             _attach(views, plan, key, _demands(views, plan, pods))
         return plan
@@ -137,7 +137,7 @@ def _claims(views: Views, pod: Pod) -> Iterator[Claim]:
                 yield claim
 
 
-def _attachable(views: Views, plan: Plan, claim: Claim) -> Volume | None:
+def _attachable_volume(views: Views, plan: Plan, claim: Claim) -> Volume | None:
     """The claim's volume, if it has to be attached."""
     if claim.phase != "Bound":
         return None
@@ -157,7 +157,9 @@ def _demands(views: Views, plan: Plan, pods: Iterable[Pod]) -> list[Demand]:
         if not pod.node or pod.phase in ("Succeeded", "Failed"):
             continue
         for claim in _claims(views, pod):
-            if (volume := _attachable(views, plan, claim)) is not None and views[Node].get("", pod.node) is not None:
+            if (volume := _attachable_volume(views, plan, claim)) is not None and views[Node].get(
+                "", pod.node
+            ) is not None:
                 demand = Demand(volume, pod.node)
                 found.setdefault((demand.unique_name, pod.node), demand).pods.append(pod)
     return list(found.values())
@@ -245,7 +247,7 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Demand]
         if attachment.deleted:
             continue
         if (demand := demands.get(volume)) is not None:
-            plan.events += _progress(demand, attachment, volume in listed)
+            plan.events += _progress_events(demand, attachment, volume in listed)
         else:
             since = unneeded_since[attachment.uid] = views.memory.get(f"unneeded {name}", {}).get(attachment.uid, now)
             if _may_detach(plan, node, volume, (now - since).total_seconds()):
@@ -264,7 +266,7 @@ def _update_node(views: Views, plan: Plan, name: str, demands: dict[str, Demand]
     ]
 
 
-def _progress(demand: Demand, attachment: Attachment, listed: bool) -> list[Event]:
+def _progress_events(demand: Demand, attachment: Attachment, listed: bool) -> list[Event]:
     volume = f'volume "{demand.volume.name}"'
     if attachment.attached and not listed:
         return demand.events("SuccessfulAttachVolume", f"AttachVolume.Attach succeeded for {volume} ", "Normal")

@@ -18,7 +18,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import CRON_JOBS, JOBS
 from knarr.controllers._cronjob.schedule import Clock, Schedule, due
-from knarr.controllers._ownership import beside
+from knarr.controllers._ownership import in_same_namespace
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -27,7 +27,7 @@ from knarr.kits.text.timestamps import format_time, time_or_none
 
 _SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 _JOB_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*")
-_LATE: Final = 0.1  # added to each wait, because clocks differ
+_CLOCK_SKEW_SECONDS: Final = 0.1  # added to each wait, because clocks differ
 # The groups of writes. Old Jobs are deleted together with the start, so that neither can block the other.
 _REPLACE, _START, _STATUS = range(3)
 
@@ -43,7 +43,7 @@ class CronJob(NamedTuple):
     status: Annotated[dict[str, Any] | None, "status"]
 
 
-class Child(NamedTuple):
+class ChildJob(NamedTuple):
     """A Job of a CronJob."""
 
     namespace: str
@@ -63,7 +63,7 @@ class Child(NamedTuple):
         return "Complete" if self.complete == "True" else "Failed" if self.failed == "True" else ""
 
 
-class _Timetable(NamedTuple):
+class _LastSchedule(NamedTuple):
     """The schedule that a CronJob had at its last reconcile."""
 
     uid: str
@@ -79,14 +79,14 @@ class _Work:
     views: Views
     plan: Plan
     cronjob: CronJob
-    jobs: list[Child]
+    jobs: list[ChildJob]
     now: float
     spec: Object
     status: Object
     active: list[Object]  # the running Jobs, as in the new status
-    told: Object = field(default_factory=dict)  # the changes of the status
+    changes: Object = field(default_factory=dict)  # the changes of the status
 
-    def say(self, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> None:
+    def add_event(self, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> None:
         self.plan.events.append(self.event(reason, message, kind))
 
     def event(self, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
@@ -102,13 +102,13 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory.pop(key, None)
         return plan
     status = cronjob.status or {}
-    jobs = beside(cronjob, views[Child].controlled_by(cronjob.uid))
+    jobs = in_same_namespace(cronjob, views[ChildJob].controlled_by(cronjob.uid))
     active = [{"name": "", "uid": ""} | entry for entry in status.get("active") or ()]
     work = _Work(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
     _check_active(work)
-    _take_in(work)
+    _record_jobs(work)
     # The times are read from the Jobs, so those stay until the status has them. Its change wakes this key again.
-    if not work.told:
+    if not work.changes:
         _clean_up(work)
     observed = _status_writes(work)
     changed = _schedule_changed(work, key)
@@ -123,12 +123,12 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _status_writes(work: _Work) -> list[Write]:
-    cronjob, told = work.cronjob, dict(work.told)
+    cronjob, changes = work.cronjob, dict(work.changes)
     if work.active != (work.status.get("active") or []):
-        told["active"] = work.active or None
-    if not told:
+        changes["active"] = work.active or None
+    if not changes:
         return []
-    body = {"status": told}
+    body = {"status": changes}
     return [Write("patch", CRON_JOBS, cronjob.namespace, cronjob.name, body, "status", uid=cronjob.uid, group=_STATUS)]
 
 
@@ -137,16 +137,16 @@ def _check_active(work: _Work) -> None:
     yet, so the server confirms that one is missing. Raises ApiError if it cannot tell."""
     namespace, running = work.cronjob.namespace, []
     for entry in work.active:
-        job = work.views[Child].get(namespace, entry["name"])
+        job = work.views[ChildJob].get(namespace, entry["name"])
         if job is not None and job.uid == entry["uid"]:
             if job.outcome:
-                work.say("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
+                work.add_event("SawCompletedJob", f"Saw completed job: {job.name}, condition: {job.outcome}")
             else:
                 running.append(entry)
         elif _exists(work, entry["name"], entry["uid"]):
             running.append(entry)
         else:
-            work.say("MissingJob", f"Active job went missing: {entry['name']}")
+            work.add_event("MissingJob", f"Active job went missing: {entry['name']}")
     work.active = running
 
 
@@ -161,24 +161,24 @@ def _exists(work: _Work, name: str, uid: str) -> bool:
     return bool(found["metadata"]["uid"] == uid)
 
 
-def _take_in(work: _Work) -> None:
+def _record_jobs(work: _Work) -> None:
     """Adds new Jobs to the list of running ones, and updates the times of the last start and the last success."""
     known = {entry["uid"] for entry in work.active}
     for job in work.jobs:
-        scheduled = _scheduled(work.cronjob, job)
+        scheduled = _scheduled_time(work.cronjob, job)
         if job.uid not in known and not job.outcome and job.deleted is None:
             if scheduled is not None:
-                work.active.append(_entry(job))
+                work.active.append(_job_reference(job))
             else:
                 words = f"Saw a job that the controller did not create or forgot: {job.name}"
-                work.say("UnexpectedJob", words, "Warning")
+                work.add_event("UnexpectedJob", words, "Warning")
         if scheduled is not None and scheduled.timestamp() <= work.now:
-            _advance(work, "lastScheduleTime", scheduled)
+            _advance_time(work, "lastScheduleTime", scheduled)
         if job.outcome == "Complete" and (completed := time_or_none(job.completed)) is not None:
-            _advance(work, "lastSuccessfulTime", completed)
+            _advance_time(work, "lastSuccessfulTime", completed)
 
 
-def _scheduled(cronjob: CronJob, job: Child) -> datetime | None:
+def _scheduled_time(cronjob: CronJob, job: ChildJob) -> datetime | None:
     """The time for which this controller created the Job. None for any other Job, such as a copy of one."""
     time = time_or_none(job.scheduled)
     return time if time is not None and job.name == _job_name(cronjob, int(time.timestamp())) else None
@@ -186,16 +186,16 @@ def _scheduled(cronjob: CronJob, job: Child) -> datetime | None:
 
 def _time(work: _Work, name: str) -> datetime | None:
     """A time of the new status."""
-    return time_or_none(work.told.get(name) or work.status.get(name))
+    return time_or_none(work.changes.get(name) or work.status.get(name))
 
 
-def _advance(work: _Work, name: str, time: datetime) -> None:
+def _advance_time(work: _Work, name: str, time: datetime) -> None:
     before = _time(work, name)
     if before is None or time.replace(microsecond=0) > before:
-        work.told[name] = format_time(time)
+        work.changes[name] = format_time(time)
 
 
-def _entry(job: Child) -> Object:
+def _job_reference(job: ChildJob) -> Object:
     return reference(JOBS, job.namespace, job.name, job.uid) | {"resourceVersion": str(job.revision)}
 
 
@@ -230,8 +230,8 @@ def _delete(work: _Work, name: str, uid: str, group: int) -> None:
 
 def _schedule_changed(work: _Work, key: str) -> int:
     """When this process last saw the schedule or the time zone change; 0 if never."""
-    current = _Timetable(work.cronjob.uid, work.spec.get("schedule"), work.spec.get("timeZone"))
-    before: _Timetable = work.views.memory.get(key, current)
+    current = _LastSchedule(work.cronjob.uid, work.spec.get("schedule"), work.spec.get("timeZone"))
+    before: _LastSchedule = work.views.memory.get(key, current)
     if before.uid == current.uid:
         same = (before.schedule, before.zone) == (current.schedule, current.zone)
         current = before if same else current._replace(changed=int(work.now))
@@ -246,9 +246,9 @@ def _schedule(work: _Work) -> Schedule | None:
         Clock(zone)
         return None if work.spec.get("suspend") else Schedule(text, zone)
     except ZoneInfoNotFoundError:
-        work.say("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
+        work.add_event("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
     except ValueError as error:
-        work.say("UnparseableSchedule", f'unparseable schedule: "{text}" : {error}', "Warning")
+        work.add_event("UnparseableSchedule", f'unparseable schedule: "{text}" : {error}', "Warning")
     return None
 
 
@@ -261,21 +261,21 @@ def _start(work: _Work, schedule: Schedule, changed: int) -> None:
     try:
         found = due(schedule, begin, now)
     except ValueError as error:
-        work.say("InvalidSchedule", f"invalid schedule: {spec.get('schedule')} : {error}", "Warning")
+        work.add_event("InvalidSchedule", f"invalid schedule: {spec.get('schedule')} : {error}", "Warning")
         return
     following = schedule.after(begin if found.latest is None else found.latest)
     if following is not None:
-        work.plan.requeue_after = following - work.now + _LATE
+        work.plan.requeue_after = following - work.now + _CLOCK_SKEW_SECONDS
     if found.latest is None or found.latest < changed:
         return
     deadline = spec.get("startingDeadlineSeconds")
     if deadline is not None and found.latest + deadline < now:
         when = datetime.fromtimestamp(found.latest, UTC).strftime("%a, %d %b %Y %H:%M:%S %z")
-        work.say("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
+        work.add_event("MissSchedule", f"Missed scheduled time to start a job: {when}", "Warning")
         return
     if found.many and (deadline is None or due(schedule, max(begin, now - deadline), now).many):
         words = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew"
-        work.say("TooManyMissedTimes", words, "Warning")
+        work.add_event("TooManyMissedTimes", words, "Warning")
     _start_at(work, schedule, found.latest)
 
 
@@ -285,15 +285,15 @@ def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
     if any(entry["name"] == name for entry in work.active):
         return
     started = datetime.fromtimestamp(time, UTC)
-    if work.views[Child].get(cronjob.namespace, name) is not None:
+    if work.views[ChildJob].get(cronjob.namespace, name) is not None:
         # The name is taken: by an earlier time in the same minute, or by a Job of another owner.
         if any(job.name == name for job in work.jobs):
-            _advance(work, "lastScheduleTime", started)
+            _advance_time(work, "lastScheduleTime", started)
         return
     policy = spec.get("concurrencyPolicy")
     if policy == "Forbid" and work.active:
         words = "Not starting job because prior execution is running and concurrency policy is Forbid"
-        work.say("JobAlreadyActive", words)
+        work.add_event("JobAlreadyActive", words)
         return
     if policy == "Replace":
         for entry in work.active:
@@ -312,7 +312,7 @@ def _start_at(work: _Work, schedule: Schedule, time: int) -> None:
         )
     )
     # The next reconcile sees the Job and adds it to the list of running ones.
-    _advance(work, "lastScheduleTime", started)
+    _advance_time(work, "lastScheduleTime", started)
 
 
 def _job_name(cronjob: CronJob, time: int) -> str:
@@ -343,7 +343,7 @@ CONTROLLER = Controller(
     account="cronjob-controller",
     watches=(
         Watch(CRON_JOBS, CronJob, (Itself(),)),
-        Watch(JOBS, Child, (ItsController("CronJob"),)),
+        Watch(JOBS, ChildJob, (ItsController("CronJob"),)),
     ),
     writes=(
         Writes(CRON_JOBS, ("patch",), "status", ("status",)),

@@ -18,18 +18,18 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
 from knarr.controllers import _revisions
-from knarr.controllers._daemonset.nodes import REVISION, Choice, DaemonSet, Node, Pod, make
-from knarr.controllers._daemonset.rollout import Step, is_new, replace, surges
-from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._daemonset.nodes import REVISION, DaemonSet, Node, NodeFilter, Pod, new_pod
+from knarr.controllers._daemonset.rollout import Step, allows_surge, is_new, replace
+from knarr.controllers._ownership import adoptable, in_same_namespace
 from knarr.controllers._pods import burst
-from knarr.controllers._revisions import Newest, Revision
+from knarr.controllers._revisions import LatestRevision, Revision
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import adopt, controller_reference, release, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_start
 from knarr.controllers.runtime.wakes import Every, ItsController, Itself, SelectedBy
 
 _BURST: Final = 250  # pods created, and pods deleted, per reconcile
-_PAUSE_FIRST, _PAUSE_MAX = 1.0, 900.0  # seconds between deletions of failed pods on one node
+_BACKOFF_MIN, _BACKOFF_MAX = 1.0, 900.0  # seconds between deletions of failed pods on one node
 _STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the status, pods after it
 
 
@@ -40,19 +40,19 @@ class _Work:
     views: Views
     plan: Plan
     found: DaemonSet
-    newest: Newest
+    newest: LatestRevision
     now: datetime
     nodes: list[Node]
     pods: dict[str, list[Pod]]  # by their node
     wanted: set[str] = field(default_factory=set)  # nodes that should have one
     staying: set[str] = field(default_factory=set)  # nodes whose pods may stay
 
-    def tell(self, reason: str, message: str, *, warning: bool) -> None:
+    def add_event(self, reason: str, message: str, *, warning: bool) -> None:
         found = self.found
         regarding = reference(DAEMON_SETS, found.namespace, found.name, found.uid)
         self.plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
 
-    def look_again(self, seconds: float) -> None:
+    def requeue(self, seconds: float) -> None:
         earlier = self.plan.requeue_after
         self.plan.requeue_after = seconds if earlier is None else min(earlier, seconds)
 
@@ -67,9 +67,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     revisions = _revisions.history(views, plan, DAEMON_SETS, found)
     newest = _revisions.newest(views, plan, DAEMON_SETS, found, revisions, REVISION)
-    pods = _merge_duplicates(plan, newest, _claim(views, plan, found))
+    pods = _merge_duplicates(plan, newest, _claim_pods(views, plan, found))
     work = _Work(views, plan, found, newest, now, views[Node].all(), _by_node(pods))
-    choice = Choice(found)
+    choice = NodeFilter(found)
     for node in work.nodes:
         wanted, stays = choice.wants(node)
         if wanted:
@@ -77,14 +77,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if stays:
             work.staying.add(node.name)
     refusals: Counter[str] = views.memory.get(key) or Counter()
-    step = _manage(work)
+    step = _sync_nodes(work)
     if found.rolling is not None and not step.delete and not step.create:
         step = replace(found, work.pods, work.wanted, newest.hash, now, refusals)
     step.create.sort(key=refusals.__getitem__)
     _count_refusals(work, key, step, refusals)
     _write_status(work)
     _execute(work, step)
-    _tidy_history(work, revisions, pods)
+    _prune_history(work, revisions, pods)
     return plan
 
 
@@ -104,7 +104,7 @@ def _count_refusals(work: _Work, key: str, step: Step, refusals: Counter[str]) -
     work.plan.failed = failed
 
 
-def _merge_duplicates(plan: Plan, newest: Newest, pods: list[Pod]) -> list[Pod]:
+def _merge_duplicates(plan: Plan, newest: LatestRevision, pods: list[Pod]) -> list[Pod]:
     """Relabel the pods of duplicate revisions with the newest hash, then delete the duplicates. Returns all pods."""
     hashes = {row.hash(REVISION) for row in newest.duplicates} - {newest.hash}
     plan.writes += (_revisions.delete(row, _FIRST) for row in newest.duplicates)
@@ -120,21 +120,21 @@ def _merge_duplicates(plan: Plan, newest: Newest, pods: list[Pod]) -> list[Pod]:
     return merged
 
 
-def _tidy_history(work: _Work, revisions: list[Revision], pods: list[Pod]) -> None:
+def _prune_history(work: _Work, revisions: list[Revision], pods: list[Pod]) -> None:
     """Revisions that pods use are kept. Unlike those of a StatefulSet, they count towards the limit."""
     current = {work.newest.name, *(row.name for row in work.newest.duplicates)}
     past = [row for row in revisions if row.name not in current]
     hashes = {(pod.labels or {}).get(REVISION) for pod in pods}
     used = {row.name for row in past if row.hash(REVISION) in hashes}
-    work.plan.writes += _revisions.forget(work.found, past, used, _FIRST)
+    work.plan.writes += _revisions.prune_history(work.found, past, used, _FIRST)
 
 
-def _claim(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
+def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
     """The set's pods. Adopts and releases pods according to the selector."""
     lens = views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
-    for pod in beside(found, lens.controlled_by(found.uid)):
+    for pod in in_same_namespace(found, lens.controlled_by(found.uid)):
         if pod.uid in strays:
             plan.writes.append(release(PODS, pod.namespace, pod.name, pod.uid, found.uid))
         else:
@@ -156,17 +156,17 @@ def _by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
     return on_nodes
 
 
-def _manage(work: _Work) -> Step:
+def _sync_nodes(work: _Work) -> Step:
     """Makes sure that each wanted node has one pod, and others none."""
     step = Step()
-    _expire_pauses(work)
+    _expire_backoffs(work)
     for node in work.nodes:
         pods = work.pods.get(node.name)
         if pods is None:
             if node.name in work.wanted:
                 step.create.append(node.name)
         elif node.name in work.staying:
-            _tidy(work, node.name, pods, step)
+            _delete_surplus(work, node.name, pods, step)
         else:
             step.delete += [pod for pod in pods if pod.deleted is None]
     there = {node.name for node in work.nodes}
@@ -176,7 +176,7 @@ def _manage(work: _Work) -> Step:
     return step
 
 
-def _tidy(work: _Work, node: str, pods: list[Pod], step: Step) -> None:
+def _delete_surplus(work: _Work, node: str, pods: list[Pod], step: Step) -> None:
     """Delete surplus pods on a node whose pod may stay."""
     found = work.found
     running: list[Pod] = []
@@ -186,14 +186,14 @@ def _tidy(work: _Work, node: str, pods: list[Pod], step: Step) -> None:
         name = f"daemon pod {pod.namespace}/{pod.name} on node {node}"
         if pod.phase == "Failed":
             if _may_delete(work, node):
-                work.tell("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
+                work.add_event("FailedDaemonPod", f"Found failed {name}, will try to kill it", warning=True)
                 step.delete.append(pod)
         elif pod.phase == "Succeeded":
-            work.tell("SucceededDaemonPod", f"Found succeeded {name}, will try to delete it", warning=False)
+            work.add_event("SucceededDaemonPod", f"Found succeeded {name}, will try to delete it", warning=False)
             step.delete.append(pod)
         else:
             running.append(pod)
-    if not surges(found):
+    if not allows_surge(found):
         step.delete += running[1:]
         return
     if not running and node in work.wanted:
@@ -205,28 +205,28 @@ def _tidy(work: _Work, node: str, pods: list[Pod], step: Step) -> None:
         step.delete.append(old[0])
 
 
-def _pauses(work: _Work) -> dict[tuple[str, str, int], tuple[datetime, float]]:
+def _backoffs(work: _Work) -> dict[tuple[str, str, int], tuple[datetime, float]]:
     """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
     pauses: dict[tuple[str, str, int], tuple[datetime, float]] = work.views.memory.setdefault("pauses", {})
     return pauses
 
 
-def _expire_pauses(work: _Work) -> None:
-    pauses = _pauses(work)
-    for old in [old for old, (at, _) in pauses.items() if (work.now - at).total_seconds() > 2 * _PAUSE_MAX]:
+def _expire_backoffs(work: _Work) -> None:
+    pauses = _backoffs(work)
+    for old in [old for old, (at, _) in pauses.items() if (work.now - at).total_seconds() > 2 * _BACKOFF_MAX]:
         del pauses[old]
 
 
 def _may_delete(work: _Work, node: str) -> bool:
     """Whether a failed pod may be deleted now. On a node that refuses every pod, the delay grows."""
-    pauses = _pauses(work)
+    pauses = _backoffs(work)
     key = (work.found.uid, node, work.found.generation or 0)
     since, pause = pauses.get(key, (work.now, 0.0))
     left = pause - (work.now - since).total_seconds()
     if left > 0:
-        work.look_again(left)
+        work.requeue(left)
         return False
-    pauses[key] = work.now, min(max(2 * pause, _PAUSE_FIRST), _PAUSE_MAX)
+    pauses[key] = work.now, min(max(2 * pause, _BACKOFF_MIN), _BACKOFF_MAX)
     return True
 
 
@@ -237,7 +237,7 @@ def _execute(work: _Work, step: Step) -> None:
     not_made = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
     nodes = step.create[: min(_BURST, burst(found.template))]
     for node, batch in zip(nodes, slow_start(len(nodes)), strict=True):
-        body = make(found, work.newest.hash, node)
+        body = new_pod(found, work.newest.hash, node)
         work.plan.writes.append(
             Write(
                 "create",
@@ -274,7 +274,7 @@ def _write_status(work: _Work) -> None:
     # Not only the first pod of each node: an update with a surge waits for the second one.
     waits = {pod.uid: pod.wait(found, work.now) for pods in work.pods.values() for pod in pods}
     if later := [wait for wait in waits.values() if wait]:
-        work.look_again(min(later) + 0.01)
+        work.requeue(min(later) + 0.01)
     available = sum(waits[pod.uid] == 0.0 for pod in first)
     status: Object = {
         "observedGeneration": found.generation or 0,

@@ -18,11 +18,11 @@ from typing import Any, Final
 
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, PODS, REPLICA_SETS
-from knarr.controllers._annotations import NUMBER_MAX, number
+from knarr.controllers._annotations import NUMBER_MAX, parse_number
 from knarr.controllers._deployment import rollout, status
 from knarr.controllers._deployment.rollout import DESIRED, HISTORY, REVISION, Deployment, Pod, ReplicaSet
 from knarr.controllers._deployment.template import HASH, template_key
-from knarr.controllers._ownership import adoptable, beside, controlled
+from knarr.controllers._ownership import adoptable, controlled, in_same_namespace
 from knarr.controllers.runtime.declare import Controller, Identity, Views, Watch, Writes
 from knarr.controllers.runtime.objects import (
     adopt,
@@ -80,7 +80,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             seen = {"status": {"observedGeneration": deployment.generation}}
             plan.writes.append(_status_patch(deployment, seen))
         return plan
-    sets, adopting = _claim(views, plan, deployment, selector)
+    sets, adopting = _claim_sets(views, plan, deployment, selector)
     if adopting:
         # One of them may be the new set, so decide nothing else before they are adopted.
         return plan
@@ -101,26 +101,28 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         _write_status(work, rolling=False)
         return plan
     work.conditions = status.pause_conditions(deployment, work.conditions, now)
-    if spec.get("paused") or _resized(work):
+    if spec.get("paused") or _was_resized(work):
         _ensure_new(work, create=False)
         _resize(work)
         if spec.get("paused"):
             _clean_up(work)
         _write_status(work, rolling=False)
-        plan.writes += _amendments(work)
+        plan.writes += _patch_writes(work)
         return plan
-    steady = _roll(work) if deployment.rolling else _recreate(work)
-    if steady and work.new is not None and status.complete(deployment, _calculated(work)):
+    steady = _rolling_update(work) if deployment.rolling else _recreate(work)
+    if steady and work.new is not None and status.is_complete(deployment, _new_status(work)):
         _clean_up(work)
     _write_status(work, rolling=True)
-    plan.writes += _amendments(work)
+    plan.writes += _patch_writes(work)
     return plan
 
 
-def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str, Any]) -> tuple[list[ReplicaSet], bool]:
+def _claim_sets(
+    views: Views, plan: Plan, deployment: Deployment, selector: dict[str, Any]
+) -> tuple[list[ReplicaSet], bool]:
     """The deployment's sets, and whether more are being adopted. Releases sets that no longer match the selector."""
     lens = views[ReplicaSet]
-    strays = beside(deployment, views[Identity].strays(deployment.uid, selector))
+    strays = in_same_namespace(deployment, views[Identity].strays(deployment.uid, selector))
     gone = {row.uid for row in strays}
     sets = [row for row in controlled(views, ReplicaSet, deployment.namespace, deployment.uid) if row.uid not in gone]
     adopting = False
@@ -134,13 +136,13 @@ def _claim(views: Views, plan: Plan, deployment: Deployment, selector: dict[str,
     return sets, adopting
 
 
-def _resized(work: _Work) -> bool:
+def _was_resized(work: _Work) -> bool:
     """Whether the number of replicas has changed since the active sets were sized."""
-    return any(_sized_for_another(work.deployment, row) for row in work.sets)
+    return any(_has_stale_size(work.deployment, row) for row in work.sets)
 
 
-def _sized_for_another(deployment: Deployment, row: ReplicaSet) -> bool:
-    return row.replicas > 0 and row.recorded(DESIRED) not in (None, deployment.replicas)
+def _has_stale_size(deployment: Deployment, row: ReplicaSet) -> bool:
+    return row.replicas > 0 and row.annotated_size(DESIRED) not in (None, deployment.replicas)
 
 
 def _resize(work: _Work) -> None:
@@ -151,14 +153,14 @@ def _resize(work: _Work) -> None:
         return
     for row in work.sets:
         # A set that keeps its size must record the new number too, or the rollout would never go on.
-        if row.uid in sizes or _sized_for_another(work.deployment, row):
+        if row.uid in sizes or _has_stale_size(work.deployment, row):
             _scale(work, row, sizes.get(row.uid, row.replicas))
 
 
 def _ensure_new(work: _Work, *, create: bool) -> bool:
     """Update the new set's annotations, or plan its creation. Returns whether it already exists."""
     deployment, new = work.deployment, work.new
-    revision = min(max((number(row.annotation(REVISION)) for row in work.old), default=0) + 1, NUMBER_MAX)
+    revision = min(max((parse_number(row.annotation(REVISION)) for row in work.old), default=0) + 1, NUMBER_MAX)
     if new is None:
         if create:
             _create(work, revision)
@@ -171,30 +173,30 @@ def _ensure_new(work: _Work, *, create: bool) -> bool:
     if (new.min_ready or 0) != min_ready:
         body["spec"] = {"minReadySeconds": min_ready}
     if body:
-        _amend(work, new, body)
+        _add_patch(work, new, body)
     work.revision = change.get(REVISION) or new.annotation(REVISION)
     current = condition(work.conditions, "Progressing")
     if current is None:
-        _note_progress(work, "FoundNewReplicaSet", f'Found new replica set "{new.name}"')
-    elif REVISION not in change and _creation_unnoted(deployment, new, current):
-        _note_creation(work, new.name)
+        _record_progress(work, "FoundNewReplicaSet", f'Found new replica set "{new.name}"')
+    elif REVISION not in change and _is_creation_unrecorded(deployment, new, current):
+        _record_creation(work, new.name)
     return not body
 
 
-def _creation_unnoted(deployment: Deployment, new: ReplicaSet, progress: Object) -> bool:
+def _is_creation_unrecorded(deployment: Deployment, new: ReplicaSet, progress: Object) -> bool:
     """Whether the status that follows the creation of the set was left out or refused. Progressing then still
     describes the last rollout, and this one would have no deadline. The same write carries the revision."""
     if (deployment.spec or {}).get("paused") or new.annotation(HISTORY):
         return False
-    noted = number((deployment.annotations or {}).get(REVISION))
-    return progress.get("reason") == _CREATE_ERROR or 0 < noted < number(new.annotation(REVISION))
+    noted = parse_number((deployment.annotations or {}).get(REVISION))
+    return progress.get("reason") == _CREATE_ERROR or 0 < noted < parse_number(new.annotation(REVISION))
 
 
-def _note_creation(work: _Work, name: str) -> None:
-    _note_progress(work, "NewReplicaSetCreated", f'Created new replica set "{name}"')
+def _record_creation(work: _Work, name: str) -> None:
+    _record_progress(work, "NewReplicaSetCreated", f'Created new replica set "{name}"')
 
 
-def _note_progress(work: _Work, reason: str, message: str) -> None:
+def _record_progress(work: _Work, reason: str, message: str) -> None:
     if work.deployment.deadline is not None:
         progress = status.new_condition("Progressing", "True", reason, message, work.now)
         work.conditions = condition_set(work.conditions, progress)
@@ -218,7 +220,7 @@ def _create(work: _Work, revision: int) -> None:
     selector = dict(spec.get("selector") or {})
     selector["matchLabels"] = {**(selector.get("matchLabels") or {}), HASH: digest}
     size = rollout.new_set_size(deployment, 0, sum(row.replicas for row in work.old))
-    annotations = rollout.annotations_for(deployment, {}, revision, exists=False) | rollout.sizes(deployment)
+    annotations = rollout.annotations_for(deployment, {}, revision, exists=False) | rollout.size_annotations(deployment)
     body: Object = {
         "apiVersion": REPLICA_SETS.api_version,
         "kind": REPLICA_SETS.kind,
@@ -244,7 +246,7 @@ def _create(work: _Work, revision: int) -> None:
     )
     work.revision, work.created = str(revision), name
     kept = work.conditions
-    _note_creation(work, name)
+    _record_creation(work, name)
 
     def failed(error: str) -> list[Write]:
         progress = status.new_condition("Progressing", "False", _CREATE_ERROR, words + error, work.now)
@@ -255,7 +257,7 @@ def _create(work: _Work, revision: int) -> None:
         work.plan.failed = failed
 
 
-def _roll(work: _Work) -> bool:
+def _rolling_update(work: _Work) -> bool:
     """One step of a rolling update. Returns whether nothing is left to do."""
     deployment = work.deployment
     steady = _ensure_new(work, create=True)
@@ -297,7 +299,9 @@ def _old_pods_gone(work: _Work) -> bool:
         return False
     pods = work.views[Pod]
     running = sum(
-        pod.phase not in ("Succeeded", "Failed") for row in work.old for pod in beside(row, pods.controlled_by(row.uid))
+        pod.phase not in ("Succeeded", "Failed")
+        for row in work.old
+        for pod in in_same_namespace(row, pods.controlled_by(row.uid))
     )
     if running:
         work.plan.report.append(f"waiting for {running} old pods to end")
@@ -308,7 +312,7 @@ def _old_pods_gone(work: _Work) -> bool:
 def _scale(work: _Work, row: ReplicaSet, size: int) -> None:
     """Plan a set's size and the annotations that record it."""
     body: Object = {}
-    wanted = rollout.sizes(work.deployment)
+    wanted = rollout.size_annotations(work.deployment)
     change = {key: value for key, value in wanted.items() if row.annotation(key) != value}
     if change:
         body["metadata"] = {"annotations": change}
@@ -319,10 +323,10 @@ def _scale(work: _Work, row: ReplicaSet, size: int) -> None:
         message = f"Scaled {word} replica set {row.name} from {row.replicas} to {size}"
         event = work.event("ScalingReplicaSet", message)
     if body:
-        _amend(work, row, body, event)
+        _add_patch(work, row, body, event)
 
 
-def _amend(work: _Work, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
+def _add_patch(work: _Work, row: ReplicaSet, body: Object, event: Event | None = None) -> None:
     """Add to the single patch that a set gets in this plan."""
     _, before, earlier = work.amended.get(row.uid, (row, {}, None))
     merged = {part: {**before.get(part, {}), **body.get(part, {})} for part in before | body}
@@ -334,7 +338,7 @@ def _amend(work: _Work, row: ReplicaSet, body: Object, event: Event | None = Non
     work.amended[row.uid] = (row, merged, event or earlier)
 
 
-def _amendments(work: _Work) -> list[Write]:
+def _patch_writes(work: _Work) -> list[Write]:
     """Sets grow after the others have shrunk, so that the total stays within the surge whichever write fails."""
     return [
         Write(
@@ -371,13 +375,13 @@ def _clean_up(work: _Work) -> None:
         )
 
 
-def _calculated(work: _Work) -> Object:
+def _new_status(work: _Work) -> Object:
     return status.calculate(work.deployment, work.new, work.sets, work.conditions, work.now)
 
 
 def _write_status(work: _Work, *, rolling: bool) -> None:
     deployment = work.deployment
-    after = _calculated(work)
+    after = _new_status(work)
     if rolling:
         new = work.new.name if work.new else work.created
         work.plan.requeue_after = status.rollout_conditions(deployment, new, work.sets, after, work.now)

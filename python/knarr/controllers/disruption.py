@@ -11,7 +11,6 @@ pod that still exists two minutes later counts again. Source: kubernetes `pkg/co
 
 from __future__ import annotations
 
-import math
 from datetime import datetime
 from typing import Annotated, Any, Final, NamedTuple
 
@@ -23,6 +22,8 @@ from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 from knarr.kits.text.timestamps import format_time, time_or_none
+
+from ._pods import resolve_percentage
 
 _ALLOWED: Final = "DisruptionAllowed"
 _DELETION_MAX: Final = 120.0  # seconds within which an evicted pod must be deleted
@@ -65,8 +66,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     before = found.status or {}
     events: list[tuple[str, str, bool]] = []
     try:
-        total, desired = _expected(views, found, pods)
-    except scales.Unknown as error:
+        total, desired = _expected_pods(views, found, pods)
+    except scales.UnknownScale as error:
         plan.requeue_after = _RECHECK
         # Allow no evictions while their effect is unknown.
         events.append(
@@ -77,14 +78,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         generation = int(before.get("observedGeneration") or 0)
     else:
         expected, plan.requeue_after = total.replicas, _RECHECK if total.asked else None
-        granted = (before.get("disruptedPods") or {}) | _recalled(views.memory.get(key, {}), before, pods, now)
-        promised = _promised(plan, found, granted, pods, now)
-        _remember(views, key, {name: time for name, time in granted.items() if name not in promised}, now)
+        granted = (before.get("disruptedPods") or {}) | _late_evictions(views.memory.get(key, {}), before, pods, now)
+        promised = _pending_evictions(plan, found, granted, pods, now)
+        _save_evictions(views, key, {name: time for name, time in granted.items() if name not in promised}, now)
         healthy = sum(pod.deleted is None and pod.ready == "True" and pod.name not in promised for pod in pods)
         if not pods:
             events.append(("NoPods", "No matching pods found", False))
         if total.unmanaged:
-            events.append(("UnmanagedPods", _unmanaged(found), True))
+            events.append(("UnmanagedPods", _unmanaged_message(found), True))
         allowed = max(0, healthy - desired) if expected > 0 else 0
         generation = found.generation or 0
         gone = {name: None for name in before.get("disruptedPods") or {} if name not in promised}
@@ -105,7 +106,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     for reason, message, warning in events:
         plan.events.append(Event(regarding, reason, message, "Warning" if warning else "Normal"))
     if any(status.get(field) not in (None, before.get(field, 0)) for field in ("observedGeneration", "expectedPods")):
-        plan.events += _overlaps(views, found, pods)
+        plan.events += _overlap_warnings(views, found, pods)
     # Check the revision, so that an eviction that was allowed meanwhile is not forgotten.
     plan.writes.append(
         Write(
@@ -123,15 +124,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _remember(views: Views, key: str, dropped: dict[str, str], now: datetime) -> None:
+def _save_evictions(views: Views, key: str, dropped: dict[str, str], now: datetime) -> None:
     """Keep the evictions that leave `disruptedPods`. A view that lacks their pod may be behind, and may yet show it as
     ready. A restart loses nothing, because new views begin with the current state."""
-    recent = {name: time for name, time in (views.memory.pop(key, {}) | dropped).items() if _recent(time, now)}
+    recent = {name: time for name, time in (views.memory.pop(key, {}) | dropped).items() if _is_recent(time, now)}
     if recent:
         views.memory[key] = recent
 
 
-def _recalled(dropped: dict[str, str], status: Object, pods: list[Pod], now: datetime) -> dict[str, str]:
+def _late_evictions(dropped: dict[str, str], status: Object, pods: list[Pod], now: datetime) -> dict[str, str]:
     """The remembered evictions whose pods have reached the view only now. A pod from the second of the eviction is
     taken for the replacement."""
     listed = status.get("disruptedPods") or {}
@@ -141,16 +142,18 @@ def _recalled(dropped: dict[str, str], status: Object, pods: list[Pod], now: dat
         if (time := dropped.get(pod.name))
         and pod.name not in listed
         and (pod.created or "") < time
-        and _recent(time, now)
+        and _is_recent(time, now)
     }
 
 
-def _recent(time: str, now: datetime) -> bool:
+def _is_recent(time: str, now: datetime) -> bool:
     since = time_or_none(time)
     return since is not None and (now - since).total_seconds() < _DELETION_MAX
 
 
-def _promised(plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod], now: datetime) -> dict[str, str]:
+def _pending_evictions(
+    plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod], now: datetime
+) -> dict[str, str]:
     """Pods that may be evicted and are not deleted yet, with the time of the permission. Requeues for when one
     expires."""
     promised: dict[str, str] = {}
@@ -176,26 +179,21 @@ def _promised(plan: Plan, found: Budget, given: dict[str, str], pods: list[Pod],
     return promised
 
 
-def _expected(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales.Total, int]:
-    """The expected number of pods, and how many of them must be healthy. Raises Unknown."""
+def _expected_pods(views: Views, found: Budget, pods: list[Pod]) -> tuple[scales.Total, int]:
+    """The expected number of pods, and how many of them must be healthy. Raises UnknownScale."""
     owners = ((pod.name, pod.owners) for pod in pods)
     if found.max_unavailable is not None:
         total = scales.total(views, found.namespace, owners)
-        return total, max(0, total.replicas - _part(found.max_unavailable, total.replicas))
+        return total, max(0, total.replicas - resolve_percentage(found.max_unavailable, total.replicas))
     if isinstance(found.min_available, str):
         total = scales.total(views, found.namespace, owners)
-        return total, _part(found.min_available, total.replicas)
+        return total, resolve_percentage(found.min_available, total.replicas)
     if found.min_available is not None:
         return scales.Total(len(pods)), found.min_available
     return scales.Total(0), 0
 
 
-def _part(value: int | str, total: int) -> int:
-    """A number, or a percentage of pods rounded up."""
-    return math.ceil(int(value.removesuffix("%")) * total / 100) if isinstance(value, str) else value
-
-
-def _overlaps(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:
+def _overlap_warnings(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:
     """A warning for one pod that another budget selects too, because such a pod cannot be evicted. This reads every
     budget of the namespace, so it is done only when the spec or the number of pods has changed."""
     ours = {pod.uid for pod in pods}
@@ -212,7 +210,7 @@ def _overlaps(views: Views, found: Budget, pods: list[Pod]) -> list[Event]:
     return []
 
 
-def _shown(selector: Object) -> str:
+def _format_selector(selector: Object) -> str:
     """A selector as Go prints it."""
     labels = "".join(f"{key}: {value}," for key, value in sorted((selector.get("matchLabels") or {}).items()))
     expressions = "".join(
@@ -226,10 +224,11 @@ def _shown(selector: Object) -> str:
     )
 
 
-def _unmanaged(found: Budget) -> str:
+def _unmanaged_message(found: Budget) -> str:
     return (
-        f"Pods selected by this PodDisruptionBudget (selector: {_shown(found.selector or {})}) were found to be "
-        "unmanaged. As a result, the status of the PDB cannot be calculated correctly, which may result in undefined "
+        f"Pods selected by this PodDisruptionBudget (selector: {_format_selector(found.selector or {})}) were "
+        "found to be unmanaged. "
+        "As a result, the status of the PDB cannot be calculated correctly, which may result in undefined "
         'behavior. To account for these pods please set ".spec.minAvailable" field of the PDB to an integer value.'
     )
 

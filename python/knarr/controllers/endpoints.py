@@ -11,17 +11,26 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINTS, PODS, SERVICES
-from knarr.controllers._endpoints import POD_FIELDS, Pod, PortTexts, Service, belongs, changed_at, named, target
+from knarr.controllers._endpoints import (
+    POD_FIELDS,
+    Pod,
+    PortEncoder,
+    Service,
+    dns_hostname,
+    is_endpoint,
+    target_ref,
+    trigger_time_annotation,
+)
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, SelectedBy
 
-_MANAGED: Final = "endpoints.kubernetes.io/managed-by"
+_MANAGED_BY: Final = "endpoints.kubernetes.io/managed-by"
 _MANAGER: Final = "endpoint-controller"
 _HEADLESS: Final = "service.kubernetes.io/headless"
-_OVER: Final = "endpoints.kubernetes.io/over-capacity"
-_MAX: Final = 1000
+_OVER_CAPACITY: Final = "endpoints.kubernetes.io/over-capacity"
+_ADDRESSES_MAX: Final = 1000
 
 
 class Endpoints(NamedTuple):
@@ -42,14 +51,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[Endpoints].get(namespace, name)
     if service is None:
         # Only objects of this controller; Endpoints of others (leader election, operators) do not have this label.
-        if found is not None and (found.labels or {}).get(_MANAGED) == _MANAGER:
+        if found is not None and (found.labels or {}).get(_MANAGED_BY) == _MANAGER:
             plan.writes.append(Write("delete", ENDPOINTS, namespace, name, uid=found.uid, missing_ok=True))
         return plan
     if not service.selector or service.type == "ExternalName" or service.deleted is not None:
         return plan
     subsets, over, annotations = _subsets(views, service)
-    labels = {key: value for key, value in (service.labels or {}).items() if key not in (_HEADLESS, _MANAGED)}
-    labels[_MANAGED] = _MANAGER
+    labels = {key: value for key, value in (service.labels or {}).items() if key not in (_HEADLESS, _MANAGED_BY)}
+    labels[_MANAGED_BY] = _MANAGER
     if service.headless:
         labels[_HEADLESS] = ""
     body: Object = {
@@ -60,7 +69,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     }
     if found is None:
         plan.writes.append(Write("create", ENDPOINTS, namespace, body=body))
-    elif (_normal(found.subsets), found.labels or {}, bool(found.over)) != (_normal(subsets), labels, over):
+    elif (_normalize(found.subsets), found.labels or {}, bool(found.over)) != (_normalize(subsets), labels, over):
         body["metadata"] |= {"uid": found.uid, "resourceVersion": str(found.revision)}
         plan.writes.append(Write("update", ENDPOINTS, namespace, name, body, uid=found.uid, revision=found.revision))
     return plan
@@ -74,23 +83,23 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
     pods = [
         pod
         for pod in views[Pod].labelled(service.selector, service.namespace)
-        if belongs(pod, service, terminating=False) and pod.address(family)
+        if is_endpoint(pod, service, terminating=False) and pod.address(family)
     ]
     pods.sort(key=lambda pod: (not pod.is_ready, pod.name))
-    texts = PortTexts(service)
-    for pod in pods[:_MAX]:
+    texts = PortEncoder(service)
+    for pod in pods[:_ADDRESSES_MAX]:
         ports_text = texts.of(pod)
         if ports_text == "[]" and not service.headless:
             continue
-        address: Object = {"ip": pod.address(family), "targetRef": target(pod)}
+        address: Object = {"ip": pod.address(family), "targetRef": target_ref(pod)}
         if pod.node:
             address["nodeName"] = pod.node
-        if named(pod, service):
-            address["hostname"] = named(pod, service)
+        if dns_hostname(pod, service):
+            address["hostname"] = dns_hostname(pod, service)
         ready, not_ready = groups.setdefault(ports_text, ([], []))
         if pod.is_ready or service.not_ready_too:
             ready.append(address)
-        elif _shown(pod):
+        elif _is_listed(pod):
             not_ready.append(address)
     subsets: list[Object] = []
     for ports_text, (ready, not_ready) in sorted(groups.items()):
@@ -104,11 +113,11 @@ def _subsets(views: Views, service: Service) -> tuple[list[Object], bool, Object
             subset["ports"] = ports
         if ready or not_ready:
             subsets.append(subset)
-    over = len(pods) > _MAX
-    return subsets, over, changed_at(service, pods) | ({_OVER: "truncated"} if over else {})
+    over = len(pods) > _ADDRESSES_MAX
+    return subsets, over, trigger_time_annotation(service, pods) | ({_OVER_CAPACITY: "truncated"} if over else {})
 
 
-def _shown(pod: Pod) -> bool:
+def _is_listed(pod: Pod) -> bool:
     """Whether a pod is listed at all. Pods that can never become ready again are not."""
     if pod.restart == "Never":
         return pod.phase not in ("Failed", "Succeeded")
@@ -117,7 +126,7 @@ def _shown(pod: Pod) -> bool:
     return True
 
 
-def _normal(subsets: list[Object] | None) -> list[str]:
+def _normalize(subsets: list[Object] | None) -> list[str]:
     """Subsets in a comparable form. Empty port names are not stored, so they are ignored."""
     normal = []
     for subset in subsets or []:

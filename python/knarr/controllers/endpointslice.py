@@ -20,13 +20,13 @@ from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers._endpoints import (
     POD_FIELDS,
     Pod,
-    PortTexts,
+    PortEncoder,
     Service,
-    belongs,
-    changed_at,
-    named,
+    dns_hostname,
+    is_endpoint,
     ports_key,
-    target,
+    target_ref,
+    trigger_time_annotation,
 )
 from knarr.controllers._topology import Node, NoHints, assign, zone_shares
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -36,12 +36,12 @@ from knarr.controllers.runtime.wakes import Itself, NamedByLabel, SelectedBy
 
 MANAGER: Final = "endpointslice-controller.k8s.io"
 _SERVICE: Final = "kubernetes.io/service-name"
-_MANAGED: Final = "endpointslice.kubernetes.io/managed-by"
+_MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 _HEADLESS: Final = "service.kubernetes.io/headless"
 _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
-_MAX: Final = 100
+_ENDPOINTS_MAX: Final = 100
 _ZONES_SECONDS: Final = 30.0  # nodes do not wake Services, so those that depend on the zones' CPUs check them again
-_GATHERED_FROM: Final = 1000
+_BATCHING_NODES_MIN: Final = 1000
 _NODES_PER_SECOND: Final = 3000  # per Service: with 30,000 nodes, it is written every 10 s
 
 
@@ -62,7 +62,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan = Plan()
     namespace, name = split(key)
     service = views[Service].get(namespace, name)
-    mine = {"matchLabels": {_SERVICE: name, _MANAGED: MANAGER}}
+    mine = {"matchLabels": {_SERVICE: name, _MANAGED_BY: MANAGER}}
     slices = [row for row in views[Slice].selected(mine, namespace) if row.deleted is None]
     written: dict[str, datetime] = views.memory.setdefault("written", {})
     if service is None or service.type == "ExternalName":
@@ -78,15 +78,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     pods = [
         pod
         for pod in views[Pod].labelled(service.selector, service.namespace)
-        if belongs(pod, service, terminating=True)
+        if is_endpoint(pod, service, terminating=True)
     ]
-    wanted = _wanted(views, service, pods)
+    wanted = _desired_endpoints(views, service, pods)
     if service.topology_aware:
         plan.requeue_after = _ZONES_SECONDS
         _hint_zones(views, plan, service, wanted)
     else:
         views.memory.pop(key, None)
-    marks = (labels, changed_at(service, pods))
+    marks = (labels, trigger_time_annotation(service, pods))
     taken: set[str] = set()
     by_ports: dict[object, list[Slice]] = {}
     for row in slices:
@@ -95,10 +95,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         ports = json.loads(ports_text)
         fitting = by_ports.get((family, ports_key(ports)), [])
         taken.update(row.uid for row in fitting)
-        _settle(plan, service, family, ports, endpoints, fitting, marks)
+        _sync_slices(plan, service, family, ports, endpoints, fitting, marks)
     plan.writes += [_delete(row) for row in slices if row.uid not in taken]
     nodes = len(views[Node])
-    if plan.writes and nodes >= _GATHERED_FROM:
+    if plan.writes and nodes >= _BATCHING_NODES_MIN:
         left = nodes / _NODES_PER_SECOND - (now - written.get(key, datetime.min.replace(tzinfo=UTC))).total_seconds()
         if left > 0:
             return Plan(requeue_after=left, events=plan.events)
@@ -106,11 +106,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _wanted(views: Views, service: Service, pods: list[Pod]) -> dict[tuple[str, str], dict[str, Object]]:
+def _desired_endpoints(views: Views, service: Service, pods: list[Pod]) -> dict[tuple[str, str], dict[str, Object]]:
     """Endpoints by pod uid, for each family and set of ports. A family without pods has one empty set."""
     families = service.families or ["IPv4"]
     wanted: dict[tuple[str, str], dict[str, Object]] = {}
-    texts = PortTexts(service)
+    texts = PortEncoder(service)
     for pod in pods:
         ports = texts.of(pod)
         for family in families:
@@ -133,15 +133,15 @@ def _endpoint(views: Views, service: Service, pod: Pod, address: str) -> Object:
             "serving": serving,
             "terminating": terminating,
         },
-        "targetRef": target(pod),
+        "targetRef": target_ref(pod),
     }
     if pod.node:
         endpoint["nodeName"] = pod.node
         node = views[Node].get("", pod.node)
         if node is not None and node.zone:
             endpoint["zone"] = node.zone
-    if named(pod, service):
-        endpoint["hostname"] = named(pod, service)
+    if dns_hostname(pod, service):
+        endpoint["hostname"] = dns_hostname(pod, service)
     if hints := _hints(service, endpoint):
         endpoint["hints"] = hints
     return endpoint
@@ -175,7 +175,7 @@ def _hint_zones(views: Views, plan: Plan, service: Service, desired: dict[tuple[
             plan.events.append(event)
 
 
-def _settle(
+def _sync_slices(
     plan: Plan,
     service: Service,
     family: str,
@@ -199,7 +199,7 @@ def _settle(
     # New endpoints go to slices that are written anyway, fullest first, then to any with room.
     by_room = sorted(slices, key=lambda row: (row.uid not in changed, -len(after[row.uid]), row.name))
     for row in by_room:
-        room = _MAX - len(after[row.uid])
+        room = _ENDPOINTS_MAX - len(after[row.uid])
         if new and room > 0 and (row.uid in changed or len(new) <= room):
             after[row.uid] += new[:room]
             new = new[room:]
@@ -215,7 +215,7 @@ def _settle(
             plan.writes.append(
                 Write("update", ENDPOINT_SLICES, row.namespace, row.name, body, uid=row.uid, revision=row.revision)
             )
-    chunks = [new[start : start + _MAX] for start in range(0, len(new), _MAX)]
+    chunks = [new[start : start + _ENDPOINTS_MAX] for start in range(0, len(new), _ENDPOINTS_MAX)]
     if not slices and not chunks:
         chunks = [[]]
     for chunk in chunks:
@@ -243,9 +243,9 @@ def _body(
 
 def _labels(service: Service) -> dict[str, str]:
     """The Service's labels, and the owner reference."""
-    reserved = {_SERVICE, _MANAGED, _HEADLESS}
+    reserved = {_SERVICE, _MANAGED_BY, _HEADLESS}
     labels = {key: value for key, value in (service.labels or {}).items() if key not in reserved}
-    labels |= {_SERVICE: service.name, _MANAGED: MANAGER}
+    labels |= {_SERVICE: service.name, _MANAGED_BY: MANAGER}
     if service.headless:
         labels[_HEADLESS] = ""
     return labels

@@ -15,7 +15,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.resources import ENDPOINT_SLICES, ENDPOINTS, SERVICES
-from knarr.controllers._endpoints import CHANGED, Service, ports_key
+from knarr.controllers._endpoints import TRIGGER_TIME, Service, ports_key
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
@@ -24,14 +24,14 @@ from knarr.network.values import parse_address
 
 MANAGER: Final = "endpointslicemirroring-controller.k8s.io"
 _SERVICE: Final = "kubernetes.io/service-name"
-_MANAGED: Final = "endpointslice.kubernetes.io/managed-by"
+_MANAGED_BY: Final = "endpointslice.kubernetes.io/managed-by"
 _SKIP: Final = "endpointslice.kubernetes.io/skip-mirror"
 _LEADER: Final = "control-plane.alpha.kubernetes.io/leader"
 _NOT_COPIED: Final = (
-    CHANGED,
+    TRIGGER_TIME,
     "kubectl.kubernetes.io/last-applied-configuration",
 )
-_MAX: Final = 1000
+_ADDRESSES_MAX: Final = 1000
 
 
 class Endpoints(NamedTuple):
@@ -73,9 +73,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     namespace, name = split(key)
     found = views[Endpoints].get(namespace, name)
     service = views[Service].get(namespace, name)
-    mine = {"matchLabels": {_SERVICE: name, _MANAGED: MANAGER}}
+    mine = {"matchLabels": {_SERVICE: name, _MANAGED_BY: MANAGER}}
     left = [row for row in views[Slice].selected(mine, namespace) if row.deleted is None]
-    if found is None or not _mirrored(found) or service is None or service.selector:
+    if found is None or not _should_mirror(found) or service is None or service.selector:
         plan.writes += [_delete(row) for row in left]
         return plan
     if found.deleted is not None:
@@ -92,7 +92,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             new.append(group)
             continue
         del unused[row.family][row.name]
-        if not _holds(row, found, group):
+        if not _is_up_to_date(row, found, group):
             plan.writes.append(_update(row, found, group))
     for group in new:
         # Reuse a slice that is no longer wanted, so that watchers see one change and no gap. Its address family cannot
@@ -105,7 +105,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan.writes.append(Write("create", ENDPOINT_SLICES, namespace, body=body))
     plan.writes += [_delete(row) for rows in unused.values() for row in reversed(rows.values())]
     if skipped and plan.writes:
-        text = f"A max of {_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset."
+        text = f"A max of {_ADDRESSES_MAX} addresses can be mirrored to EndpointSlices per Endpoints subset."
         regarding = reference(ENDPOINTS, namespace, name, found.uid)
         plan.events.append(
             Event(regarding, "TooManyAddressesToMirror", f"{text} {skipped} addresses were skipped", "Warning")
@@ -113,7 +113,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _mirrored(found: Endpoints) -> bool:
+def _should_mirror(found: Endpoints) -> bool:
     return (found.labels or {}).get(_SKIP) != "true" and _LEADER not in (found.annotations or {})
 
 
@@ -130,7 +130,7 @@ def _groups(subsets: Iterable[Object]) -> tuple[list[_Group], int]:
                 ip = parse_address(address["ip"])
                 family = f"IPv{ip.version}"
                 group = groups.setdefault((family, ports_text), _Group(family, ports, {}))
-                if len(group.endpoints) >= _MAX and str(ip) not in group.endpoints:
+                if len(group.endpoints) >= _ADDRESSES_MAX and str(ip) not in group.endpoints:
                     skipped += 1
                     continue
                 group.endpoints.setdefault(str(ip), _endpoint(str(ip), address, ready))
@@ -154,14 +154,14 @@ def _endpoint(ip: str, address: Object, ready: bool) -> Object:
 
 
 def _labels(found: Endpoints) -> dict[str, str]:
-    return {**(found.labels or {}), _SERVICE: found.name, _MANAGED: MANAGER}
+    return {**(found.labels or {}), _SERVICE: found.name, _MANAGED_BY: MANAGER}
 
 
 def _annotations(found: Endpoints) -> dict[str, str]:
     return {key: value for key, value in (found.annotations or {}).items() if key not in _NOT_COPIED}
 
 
-def _holds(row: Slice, found: Endpoints, group: _Group) -> bool:
+def _is_up_to_date(row: Slice, found: Endpoints, group: _Group) -> bool:
     """Whether the slice is up to date; the order of endpoints does not matter."""
 
     def canonical(endpoints: Iterable[Object]) -> list[str]:

@@ -43,11 +43,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             continue
         for volume in pod.volumes or ():
             if name in (pod.name, f"{pod.name}-{volume['name']}"):
-                _provide(views, plan, pod, volume)
+                _ensure_claim(views, plan, pod, volume)
     return plan
 
 
-def _provide(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
+def _ensure_claim(views: Views, plan: Plan, pod: Pod, volume: Object) -> None:
     template = (volume.get("ephemeral") or {}).get("volumeClaimTemplate")
     if template is None:
         return

@@ -34,7 +34,7 @@ _ORPHAN: Final = "orphan"
 _UNKNOWN_PERIOD: Final = 30.0  # seconds until an owner of an unserved kind is looked up again
 
 
-class Found(NamedTuple):
+class GraphNode(NamedTuple):
     resource: Resource
     row: Meta
 
@@ -42,37 +42,37 @@ class Found(NamedTuple):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """key: the uid of an object that some view has known."""
     plan = Plan()
-    found = _found(views, key)
+    found = _find(views, key)
     if found is None:
         for dependent in _dependents(views, key):
-            _judge(views, plan, dependent, gone=key)
+            _check_owners(views, plan, dependent, gone=key)
     elif found.row.deleted is None:
-        _judge(views, plan, found)
+        _check_owners(views, plan, found)
     elif _ORPHAN in (found.row.finalizers or []):
         _orphan(views, plan, found)
     elif _FOREGROUND in (found.row.finalizers or []):
-        _foreground(views, plan, found)
+        _delete_in_foreground(views, plan, found)
     return plan
 
 
-def _found(views: Views, uid: str) -> Found | None:
+def _find(views: Views, uid: str) -> GraphNode | None:
     for resource, lens in views.catalog.entries.items():
         row = lens.of_uid(uid)
         if row is not None:
-            return Found(resource, row)
+            return GraphNode(resource, row)
     return None
 
 
-def _dependents(views: Views, uid: str) -> list[Found]:
-    return [Found(resource, row) for resource, lens in views.catalog.entries.items() for row in lens.owned_by(uid)]
+def _dependents(views: Views, uid: str) -> list[GraphNode]:
+    return [GraphNode(resource, row) for resource, lens in views.catalog.entries.items() for row in lens.owned_by(uid)]
 
 
-def _own_dependents(views: Views, owner: Meta) -> list[Found]:
+def _own_dependents(views: Views, owner: Meta) -> list[GraphNode]:
     """The dependents that the owner can really own. An object in another namespace must not block its deletion."""
     return [each for each in _dependents(views, owner.uid) if owner.namespace in ("", each.row.namespace)]
 
 
-def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
+def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") -> None:
     """An object that is not being deleted and has owners. gone: the uid of an owner whose deletion was seen. Another
     owner that no view knows may be newer than the view, so the server is asked before anything is deleted."""
     row = found.row
@@ -89,7 +89,7 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
             where = views.catalog.former.get((owner.get("apiVersion", "").rpartition("/")[0], owner.get("kind", "")))
         if where is None:
             plan.requeue_after = _UNKNOWN_PERIOD
-            if not _discovered(views):
+            if not _is_discovery_complete(views):
                 return
             # The kind is not served (any more, or yet), so nothing is deleted because of it.
             plan.report.append(f"owner kind {owner.get('kind')} is not served")
@@ -116,7 +116,7 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
     if solid:
         dropped = {owner["uid"] for owner in (*dangling, *waiting)}
         if dropped:
-            plan.writes += [*checks, _without(found, dropped, group)]
+            plan.writes += [*checks, _remove_owners(found, dropped, group)]
         return
     if waiting and _has_blocking(views, row):
         # Its own dependents block it, so it is deleted in the foreground, after them.
@@ -132,13 +132,13 @@ def _judge(views: Views, plan: Plan, found: Found, gone: str = "") -> None:
         plan.writes += [*checks, _delete(found, policy, group)]
 
 
-def _invalid_namespace(found: Found, owner: dict[str, Any]) -> Event:
+def _invalid_namespace(found: GraphNode, owner: dict[str, Any]) -> Event:
     regarding = reference(found.resource, "", found.row.name, found.row.uid)
     text = f"a cluster-scoped object cannot be owned by {owner.get('kind')} {owner.get('name')}, which is namespaced"
     return Event(regarding, "OwnerRefInvalidNamespace", text, "Warning")
 
 
-def _discovered(views: Views) -> bool:
+def _is_discovery_complete(views: Views) -> bool:
     return bool(views.catalog.complete)
 
 
@@ -158,23 +158,23 @@ def _blocks(dependent: Meta, uid: str) -> bool:
     return any(owner.get("uid") == uid and owner.get("blockOwnerDeletion") for owner in dependent.owners or [])
 
 
-def _foreground(views: Views, plan: Plan, found: Found) -> None:
+def _delete_in_foreground(views: Views, plan: Plan, found: GraphNode) -> None:
     """Delete the dependents; if none of them blocks, remove the finalizer."""
     dependents = _own_dependents(views, found.row)
     blocking = [dependent for dependent in dependents if _blocks(dependent.row, found.row.uid)]
     for dependent in dependents:
-        _judge(views, plan, dependent)
+        _check_owners(views, plan, dependent)
     if not blocking:
-        plan.writes.append(_finalized(found, _FOREGROUND))
-    elif _in_circle(views, found.row.uid):
+        plan.writes.append(_remove_finalizer(found, _FOREGROUND))
+    elif _in_cycle(views, found.row.uid):
         # They wait for each other in a circle, so this one stops blocking its owners, and the first of them can be
         # deleted.
-        plan.writes.append(_unblocking(found))
+        plan.writes.append(_unblock_owners(found))
     else:
         plan.report.append(f"{len(blocking)} dependents block")
 
 
-def _in_circle(views: Views, uid: str) -> bool:
+def _in_cycle(views: Views, uid: str) -> bool:
     """Whether the objects that block this one (all of them in foreground deletion) are, in the end, blocked by it."""
     seen, pending = {uid}, [uid]
     while pending:
@@ -190,11 +190,11 @@ def _in_circle(views: Views, uid: str) -> bool:
     return False
 
 
-def _orphan(views: Views, plan: Plan, found: Found) -> None:
+def _orphan(views: Views, plan: Plan, found: GraphNode) -> None:
     for dependent in _own_dependents(views, found.row):
-        plan.writes.append(_without(dependent, {found.row.uid}, 1))
+        plan.writes.append(_remove_owners(dependent, {found.row.uid}, 1))
     if not views.catalog.unlisted:
-        plan.writes.append(_finalized(found, _ORPHAN))
+        plan.writes.append(_remove_finalizer(found, _ORPHAN))
     else:
         # A dependent that no view has would keep its reference, and be deleted later.
         text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.unlisted)}"
@@ -203,7 +203,7 @@ def _orphan(views: Views, plan: Plan, found: Found) -> None:
         plan.requeue_after = _UNKNOWN_PERIOD
 
 
-def _without(found: Found, uids: set[str], group: int) -> Write:
+def _remove_owners(found: GraphNode, uids: set[str], group: int) -> Write:
     """Remove owner references. A JSON merge patch works for every kind; the revision makes sure that the references are
     current."""
     resource, row = found
@@ -222,7 +222,7 @@ def _without(found: Found, uids: set[str], group: int) -> Write:
     )
 
 
-def _unblocking(found: Found) -> Write:
+def _unblock_owners(found: GraphNode) -> Write:
     """Keep the owner references, but do not let owners wait for this object."""
     resource, row = found
     body = {"metadata": {"ownerReferences": [owner | {"blockOwnerDeletion": False} for owner in row.owners or []]}}
@@ -231,7 +231,7 @@ def _unblocking(found: Found) -> Write:
     )
 
 
-def _finalized(found: Found, finalizer: str) -> Write:
+def _remove_finalizer(found: GraphNode, finalizer: str) -> Write:
     resource, row = found
     kept = [name for name in row.finalizers or [] if name != finalizer]
     body = {"metadata": {"finalizers": kept}}
@@ -240,7 +240,7 @@ def _finalized(found: Found, finalizer: str) -> Write:
     )
 
 
-def _delete(found: Found, policy: str, group: int) -> Write:
+def _delete(found: GraphNode, policy: str, group: int) -> Write:
     """Check the revision too: if its owners have changed meanwhile, decide again."""
     resource, row = found
     return Write(

@@ -19,7 +19,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import (
     DEPLOYMENTS,
     HORIZONTAL_POD_AUTOSCALERS,
-    POD_S,
+    POD_METRICS,
     PODS,
     REPLICA_SETS,
     REPLICATION_CONTROLLERS,
@@ -27,8 +27,16 @@ from knarr.client.resources import (
 )
 from knarr.codec import Quantity
 from knarr.controllers._autoscaler.custom import Workload, measure
-from knarr.controllers._autoscaler.pace import Change, Past, Recommendation, step
-from knarr.controllers._autoscaler.replicas import Decision, Tolerance, Unmeasured, Usage, Wanted, decide, usages
+from knarr.controllers._autoscaler.pace import History, Recommendation, ScaleEvent, step
+from knarr.controllers._autoscaler.replicas import (
+    Decision,
+    MetricsError,
+    MetricTarget,
+    Tolerance,
+    Usage,
+    decide,
+    usages,
+)
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Controller, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import condition, split
@@ -39,11 +47,11 @@ from knarr.kits.text.timestamps import format_time
 _PERIOD: Final = 15.0  # seconds between two checks
 METRICS_MAX: Final = 100  # each is computed over all pods, and may need a request
 _TOLERANCE: Final = 0.1
-_KNOWN: Final = {
+_BUILT_IN_TARGETS: Final = {
     (each.group, each.kind): each for each in (DEPLOYMENTS, REPLICA_SETS, STATEFUL_SETS, REPLICATION_CONTROLLERS)
 }
-_UNABLE: Final = "the HPA controller was unable to get the target's current scale: "
-_OF_RESOURCES: Final = ("Resource", "ContainerResource")
+_FAILURE_MESSAGE: Final = "the HPA controller was unable to get the target's current scale: "
+_RESOURCE_METRICS: Final = ("Resource", "ContainerResource")
 
 
 class Autoscaler(NamedTuple):
@@ -56,7 +64,7 @@ class Autoscaler(NamedTuple):
     status: Annotated[dict[str, Any] | None, "status"]
 
 
-class Refused(Exception):
+class ScalingError(Exception):
     """An error that the autoscaler cannot continue with. reason and message: for the event and the condition. summary:
     for the event about all metrics."""
 
@@ -68,7 +76,7 @@ class Refused(Exception):
 
 
 @dataclass(slots=True)
-class Look:
+class Evaluation:
     """One check of an autoscaler: its new status, and the related events and writes."""
 
     hpa: Autoscaler
@@ -102,13 +110,13 @@ class Look:
             }
         after["conditions"] = self.conditions
         plan = Plan(events=self.events)
-        if _plain(after) != _plain(before):
+        if _normalize(after) != _normalize(before):
             where = (HORIZONTAL_POD_AUTOSCALERS, self.hpa.namespace, self.hpa.name, {"status": after})
             plan.writes.append(Write("patch", *where, "status", "merge", uid=self.hpa.uid, group=1, missing_ok=True))
         return plan
 
 
-def _plain(status: Object) -> Object:
+def _normalize(status: Object) -> Object:
     return {key: value for key, value in status.items() if value not in (None, [], 0)}
 
 
@@ -118,21 +126,21 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     if hpa is None or hpa.deleted is not None:
         views.memory.pop(key, None)
         return Plan()
-    look = Look(hpa, now, list((hpa.status or {}).get("conditions") or ()))
-    plan = _scaled(views, key, look)
+    check = Evaluation(hpa, now, list((hpa.status or {}).get("conditions") or ()))
+    plan = _autoscale(views, key, check)
     plan.requeue_after = float(views.settings.get("autoscaler_seconds", _PERIOD))
     return plan
 
 
-def _scaled(views: Views, key: str, look: Look) -> Plan:
-    hpa, spec, now = look.hpa, look.hpa.spec, look.now
+def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
+    hpa, spec, now = check.hpa, check.hpa.spec, check.now
     try:
-        target, scale = _scale(views, hpa)
-    except Refused as error:
-        look.warn(error.reason, error.message)
-        look.set("AbleToScale", "False", error.reason, _UNABLE + error.message)
-        return look.plan(None, None, None, scaled=False)
-    look.set(
+        target, scale = _read_scale(views, hpa)
+    except ScalingError as error:
+        check.warn(error.reason, error.message)
+        check.set("AbleToScale", "False", error.reason, _FAILURE_MESSAGE + error.message)
+        return check.plan(None, None, None, scaled=False)
+    check.set(
         "AbleToScale",
         "True",
         "SucceededGetScale",
@@ -142,38 +150,44 @@ def _scaled(views: Views, key: str, look: Look) -> Plan:
     metrics: list[Object] = []
     if not current and low:
         message = "scaling is disabled since the replica count of the target is zero"
-        look.set("ScalingActive", "False", "ScalingDisabled", message)
-        return look.plan(current, 0, None, scaled=False)
+        check.set("ScalingActive", "False", "ScalingDisabled", message)
+        return check.plan(current, 0, None, scaled=False)
     if current > high:
         desired, why = high, "Current number of replicas above Spec.MaxReplicas"
     elif current < low:
         desired, why = low, "Current number of replicas below Spec.MinReplicas"
     else:
-        found = _measure(views, key, look, scale)
+        found = _measure(views, key, check, scale)
         metrics = found.statuses
-        past = _past(views, key, current, now)
+        past = _history(views, key, current, now)
         if found.replicas is None:
-            look.warn("FailedComputeMetricsReplicas", found.error)
-            return look.plan(current, None, metrics, scaled=False)
+            check.warn("FailedComputeMetricsReplicas", found.error)
+            return check.plan(current, None, metrics, scaled=False)
         why = f"{found.name} above target" if found.replicas > current else "All metrics below target"
         paced = step(past, spec, current, found.replicas, now)
-        look.set("AbleToScale", "True", *paced.able)
-        look.set("ScalingLimited", str(paced.limited), *paced.limit)
+        check.set("AbleToScale", "True", *paced.able)
+        check.set("ScalingLimited", str(paced.limited), *paced.limit)
         desired = paced.replicas
     if desired == current:
-        return look.plan(current, current, metrics, scaled=False)
-    return _rescale(views, key, look, target, (current, desired), metrics, why)
+        return check.plan(current, current, metrics, scaled=False)
+    return _rescale(views, key, check, target, (current, desired), metrics, why)
 
 
 def _rescale(
-    views: Views, key: str, look: Look, target: Resource, change: tuple[int, int], metrics: list[Object], why: str
+    views: Views,
+    key: str,
+    check: Evaluation,
+    target: Resource,
+    change: tuple[int, int],
+    metrics: list[Object],
+    why: str,
 ) -> Plan:
     """The new scale, then the status. If the scale is refused, the status reports that."""
     current, desired = change
-    hpa, before = look.hpa, list(look.conditions)
+    hpa, before = check.hpa, list(check.conditions)
     message = f"the HPA controller was able to update the target scale to {desired}"
-    look.set("AbleToScale", "True", "SucceededRescale", message)
-    plan = look.plan(current, desired, metrics, scaled=True)
+    check.set("AbleToScale", "True", "SucceededRescale", message)
+    plan = check.plan(current, desired, metrics, scaled=True)
     size = f"New size: {desired}; reason: {why}"
     write = Write(
         "patch",
@@ -183,51 +197,51 @@ def _rescale(
         {"spec": {"replicas": desired}},
         "scale",
         "merge",
-        on_success=Event(look.regarding(), "SuccessfulRescale", size),
-        on_failure=Event(look.regarding(), "FailedRescale", size + "; error: {error}", "Warning"),
+        on_success=Event(check.regarding(), "SuccessfulRescale", size),
+        on_failure=Event(check.regarding(), "FailedRescale", size + "; error: {error}", "Warning"),
     )
     plan.writes.insert(0, write)
-    _past(views, key, current, look.now).tried = (current, desired, look.now)
+    _history(views, key, current, check.now).tried = (current, desired, check.now)
 
     def failed(error: str) -> list[Write]:
-        look.conditions = before
+        check.conditions = before
         reason = f"the HPA controller was unable to update the target scale: {error}"
-        look.set("AbleToScale", "False", "FailedUpdateScale", reason)
-        return look.plan(current, None, metrics, scaled=False).writes
+        check.set("AbleToScale", "False", "FailedUpdateScale", reason)
+        return check.plan(current, None, metrics, scaled=False).writes
 
     plan.failed = failed
     return plan
 
 
-def _past(views: Views, key: str, current: int, now: datetime) -> Past:
+def _history(views: Views, key: str, current: int, now: datetime) -> History:
     """The autoscaler's history. An attempted rescaling is added once it is visible."""
-    past: Past = views.memory.setdefault(key, Past([Recommendation(current, now)]))
+    past: History = views.memory.setdefault(key, History([Recommendation(current, now)]))
     if past.tried is not None:
         before, after, at = past.tried
         if current == after:
-            past.changes.append(Change(after - before, at))
+            past.changes.append(ScaleEvent(after - before, at))
             past.tried = None
         elif current != before:
             past.tried = None
     return past
 
 
-def _scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
-    """The target's resource and its scale. Raises Refused."""
+def _read_scale(views: Views, hpa: Autoscaler) -> tuple[Resource, Object]:
+    """The target's resource and its scale. Raises ScalingError."""
     wanted = hpa.spec["scaleTargetRef"]
     group = wanted.get("apiVersion", "v1").rpartition("/")[0]
-    target = _KNOWN.get((group, wanted["kind"]))
+    target = _BUILT_IN_TARGETS.get((group, wanted["kind"]))
     if target is None:
         target = find_resource(views, wanted)
     if target is None:
-        raise Refused("FailedGetScale", f'no matches for kind "{wanted["kind"]}" in group "{group}"')
+        raise ScalingError("FailedGetScale", f'no matches for kind "{wanted["kind"]}" in group "{group}"')
     (scale,) = views.ask(Question(target.path(hpa.namespace, wanted["name"], "scale")))
     if isinstance(scale, ApiError):
-        raise Refused("FailedGetScale", scale.message)
+        raise ScalingError("FailedGetScale", scale.message)
     return target, scale
 
 
-class Found(NamedTuple):
+class Proposal(NamedTuple):
     """The size that the metrics propose."""
 
     replicas: int | None  # None if the metrics are insufficient
@@ -236,40 +250,40 @@ class Found(NamedTuple):
     error: str = ""  # why they are insufficient
 
 
-def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:
-    hpa, selector = look.hpa, scale["status"].get("selector", "")
+def _measure(views: Views, key: str, check: Evaluation, scale: Object) -> Proposal:
+    hpa, selector = check.hpa, scale["status"].get("selector", "")
     if not selector:
-        look.warn("SelectorRequired", "selector is required")
+        check.warn("SelectorRequired", "selector is required")
         message = "the HPA target's scale is missing a selector"
-        look.set("ScalingActive", "False", "InvalidSelector", message)
-        return Found(None, "", [], "selector is required")
+        check.set("ScalingActive", "False", "InvalidSelector", message)
+        return Proposal(None, "", [], "selector is required")
     if len(hpa.spec["metrics"]) > METRICS_MAX:
         message = f"an autoscaler may have at most {METRICS_MAX} metrics"
-        look.set("ScalingActive", "False", "TooManyMetrics", message)
-        return Found(None, "", [], message)
+        check.set("ScalingActive", "False", "TooManyMetrics", message)
+        return Proposal(None, "", [], message)
     chosen = f"?labelSelector={quote(selector, safe='')}"
-    needed = (PODS, POD_S) if any(each["type"] in _OF_RESOURCES for each in hpa.spec["metrics"]) else (PODS,)
+    needed = (PODS, POD_METRICS) if any(each["type"] in _RESOURCE_METRICS for each in hpa.spec["metrics"]) else (PODS,)
     listed, *measured = views.ask(*(Question(of.path(hpa.namespace) + chosen) for of in needed))
     pods = [] if isinstance(listed, ApiError) else listed["items"]
     current = scale["spec"].get("replicas", 0)
-    _past(views, key, current, look.now).pods = frozenset(pod["metadata"]["uid"] for pod in pods)
-    if others := _rivals(views, key, hpa):
+    _history(views, key, current, check.now).pods = frozenset(pod["metadata"]["uid"] for pod in pods)
+    if others := _overlapping_autoscalers(views, key, hpa):
         message = f"pods by selector {selector} are controlled by multiple HPAs: [{' '.join(others)}]"
-        look.warn("AmbiguousSelector", message)
-        look.set("ScalingActive", "False", "AmbiguousSelector", message)
-        return Found(None, "", [], message)
+        check.warn("AmbiguousSelector", message)
+        check.set("ScalingActive", "False", "AmbiguousSelector", message)
+        return Proposal(None, "", [], message)
     best: tuple[int, str] | None = None
     statuses: list[Object] = []
-    failures: list[Refused] = []
+    failures: list[ScalingError] = []
     actual = scale["status"].get("replicas", 0)
-    workload = Workload(hpa.namespace, selector, pods, current, actual, _tolerance(hpa.spec), look.now)
+    workload = Workload(hpa.namespace, selector, pods, current, actual, _tolerance(hpa.spec), check.now)
     for metric in hpa.spec["metrics"]:
         try:
-            if metric["type"] in _OF_RESOURCES:
-                replicas, name, status = _one(look, metric, pods, measured[0], current)
+            if metric["type"] in _RESOURCE_METRICS:
+                replicas, name, status = _measure_resource(check, metric, pods, measured[0], current)
             else:
-                replicas, name, status = _from_adapter(views, look, metric, workload)
-        except Refused as error:
+                replicas, name, status = _measure_custom(views, check, metric, workload)
+        except ScalingError as error:
             failures.append(error)
             statuses.append({"type": ""})
             continue
@@ -282,14 +296,14 @@ def _measure(views: Views, key: str, look: Look, scale: Object) -> Found:
         problem = f"invalid metrics ({count}), first error is: {failures[0].summary}"
     if best is None or (failures and best[0] < current):
         message = f"the HPA was unable to compute the replica count: {failures[0].message}"
-        look.set("ScalingActive", "False", failures[0].reason, message)
-        return Found(None, "", statuses, problem)
+        check.set("ScalingActive", "False", failures[0].reason, message)
+        return Proposal(None, "", statuses, problem)
     message = f"the HPA was able to successfully calculate a replica count from {best[1]}"
-    look.set("ScalingActive", "True", "ValidMetricFound", message)
-    return Found(*best, statuses, problem)
+    check.set("ScalingActive", "True", "ValidMetricFound", message)
+    return Proposal(*best, statuses, problem)
 
 
-def _rivals(views: Views, key: str, hpa: Autoscaler) -> list[str]:
+def _overlapping_autoscalers(views: Views, key: str, hpa: Autoscaler) -> list[str]:
     """The autoscalers, including this one, that share pods; empty if there is only this one."""
     ours = views.memory[key].pods
     rivals = [
@@ -300,29 +314,31 @@ def _rivals(views: Views, key: str, hpa: Autoscaler) -> list[str]:
     return rivals if len(rivals) > 1 else []
 
 
-def _one(
-    look: Look, metric: Object, pods: Sequence[Object], measured: Object | ApiError, current: int
+def _measure_resource(
+    check: Evaluation, metric: Object, pods: Sequence[Object], measured: Object | ApiError, current: int
 ) -> tuple[int, str, Object]:
-    """The number of replicas for one resource metric, the metric's name, and its status. Raises Refused."""
+    """The number of replicas for one resource metric, the metric's name, and its status. Raises ScalingError."""
     kind = metric["type"]
     source = metric[_SOURCES[kind]]
     target, resource, container = source["target"], source["name"], source.get("container", "")
     percent = None if "averageValue" in target else target["averageUtilization"]
-    wanted = Wanted(resource, percent, 0 if percent is not None else Quantity(target["averageValue"]).milli, container)
+    wanted = MetricTarget(
+        resource, percent, 0 if percent is not None else Quantity(target["averageValue"]).milli, container
+    )
     what = f"{resource} {'usage' if percent is None else 'utilization'}"
     try:
         usage = _usage(measured, resource, container)
-        found = decide(pods, usage, wanted, current, _tolerance(look.hpa.spec), look.now)
-    except Unmeasured as error:
+        found = decide(pods, usage, wanted, current, _tolerance(check.hpa.spec), check.now)
+    except MetricsError as error:
         where = f"{container} container" if container else f"{resource} resource"
         why = f"failed to get {what}: {error}"
         reason = "FailedGetContainerResourceMetric" if container else "FailedGetResourceMetric"
-        look.warn(reason, why)
-        raise Refused(reason, why, f"failed to get {where} metric value: {why}") from None
+        check.warn(reason, why)
+        raise ScalingError(reason, why, f"failed to get {where} metric value: {why}") from None
     name = f"{resource} resource"
     if percent is not None:
         name = f"{resource} {'container ' if container else ''}resource utilization (percentage of request)"
-    shown: Object = {"name": resource, "current": _current(resource, found)}
+    shown: Object = {"name": resource, "current": _metric_status(resource, found)}
     if container:
         shown["container"] = container
     return found.replicas, name, {"type": kind, _SOURCES[kind]: shown}
@@ -343,13 +359,13 @@ def _usage(measured: Object | ApiError, resource: str, container: str) -> Mappin
         why = measured.message
         if isinstance(measured, NotFound):
             why = "the server could not find the requested resource (get pods.metrics.k8s.io)"
-        raise Unmeasured(f"{unable}unable to fetch metrics from resource metrics API: {why}")
+        raise MetricsError(f"{unable}unable to fetch metrics from resource metrics API: {why}")
     if not measured["items"]:
-        raise Unmeasured(f"{unable}no metrics returned from resource metrics API")
+        raise MetricsError(f"{unable}no metrics returned from resource metrics API")
     return usages(measured["items"], resource, container)
 
 
-def _current(resource: str, found: Decision) -> Object:
+def _metric_status(resource: str, found: Decision) -> Object:
     whole = resource == "memory" and found.average % 1000 == 0
     average = Quantity.from_bytes(found.average // 1000) if whole else Quantity.from_milli(found.average)
     percent = {} if found.percent is None else {"averageUtilization": found.percent}
@@ -362,17 +378,17 @@ def _tolerance(spec: Object) -> Tolerance:
     return Tolerance(*(_TOLERANCE if given is None else Quantity(given).milli / 1000 for given in (down, up)))
 
 
-def _from_adapter(views: Views, look: Look, metric: Object, workload: Workload) -> tuple[int, str, Object]:
-    """Like `_one`, for a custom or external metric."""
+def _measure_custom(views: Views, check: Evaluation, metric: Object, workload: Workload) -> tuple[int, str, Object]:
+    """Like `_measure_resource`, for a custom or external metric."""
     kind = metric["type"]
     source = metric[_SOURCES[kind]]
     try:
         replicas, name, status = measure(views, kind, source, workload)
-    except Unmeasured as error:
+    except MetricsError as error:
         reason, why = f"FailedGet{kind}Metric", str(error)
-        look.warn(reason, why)
+        check.warn(reason, why)
         of = f"{source['metric']['name']} external" if kind == "External" else kind.lower()
-        raise Refused(reason, why, f"failed to get {of} metric value: {why}") from None
+        raise ScalingError(reason, why, f"failed to get {of} metric value: {why}") from None
     return replicas, name, {"type": kind, _SOURCES[kind]: status}
 
 

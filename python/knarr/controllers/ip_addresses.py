@@ -17,7 +17,7 @@ from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself, NamedByField
 
 _FAMILY: Final = "ipaddress.kubernetes.io/ip-family"
-_MANAGED: Final = "ipaddress.kubernetes.io/managed-by"
+_MANAGED_BY: Final = "ipaddress.kubernetes.io/managed-by"
 _MANAGER: Final = "ipallocator.k8s.io"
 
 
@@ -44,11 +44,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[Address].get("", address)
     holder = next(iter(views[Service].with_field("spec.clusterIP", address)), None) if _is_address(address) else None
     parent = {"resource": "services", "namespace": holder.namespace, "name": holder.name} if holder else None
-    if found is not None and found.manager == _MANAGER and _plain(found.parent) != parent:
+    if found is not None and found.manager == _MANAGER and _normalize(found.parent) != parent:
         plan.writes.append(Write("delete", IP_ADDRESSES, name=address, uid=found.uid, missing_ok=True))
         found = None
     if parent is not None and found is None:
-        labels = {_FAMILY: f"IPv{ip_address(address).version}", _MANAGED: _MANAGER}
+        labels = {_FAMILY: f"IPv{ip_address(address).version}", _MANAGED_BY: _MANAGER}
         body = {
             "apiVersion": IP_ADDRESSES.api_version,
             "kind": "IPAddress",
@@ -59,7 +59,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _plain(parent: dict[str, Any] | None) -> dict[str, Any]:
+def _normalize(parent: dict[str, Any] | None) -> dict[str, Any]:
     return {key: value for key, value in (parent or {}).items() if value}
 
 

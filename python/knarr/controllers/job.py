@@ -15,10 +15,10 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job import backoff, indexes, policy
-from knarr.controllers._job.count import Change, Count, Ending, Numbers, release, writes
-from knarr.controllers._job.pods import TRACKING, Detail, Job, Maker, Outcome, Pod, value
+from knarr.controllers._job.count import Change, FinishCondition, JobState, PodCounts, release, writes
+from knarr.controllers._job.pods import TRACKING, Job, Outcome, Pod, PodBuilder, PodDetail, deletion_order
 from knarr.controllers._job.restarts import Restarts
-from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._ownership import adoptable, in_same_namespace
 from knarr.controllers._pods import burst
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import controller_reference, split
@@ -28,12 +28,12 @@ from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst
 # A reconcile of a large Job looks at all its pods, so it may create one new pod for this many.
-_PODS_A_NEW_ONE: Final = 20
+_PODS_PER_CREATION: Final = 20
 # The delay until the next reconcile: one second per this many pods, because with thousands of pods some end all the
 # time. A reconcile takes a tenth of that.
-_PODS_A_SECOND: Final = 20_000
-_FEW: Final = 100  # up to this many pods, each change leads to a reconcile
-_READ_AGAIN: Final = 1.0  # seconds until more pods with restarts are read
+_PODS_PER_SECOND: Final = 20_000
+_SMALL_JOB_PODS: Final = 100  # up to this many pods, each change leads to a reconcile
+_REREAD_SECONDS: Final = 1.0  # seconds until more pods with restarts are read
 
 
 @dataclass(slots=True)
@@ -42,7 +42,7 @@ class _Memory:
 
     uid: str
     rests_until: datetime | None = None  # the earliest next reconcile of a large Job
-    streak: backoff.Streak = field(default_factory=backoff.Streak)
+    streak: backoff.FailureStreak = field(default_factory=backoff.FailureStreak)
     restarts: Restarts = field(default_factory=Restarts)
 
 
@@ -50,7 +50,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of a Job."""
     plan = Plan()
     job = views[Job].get(*split(key))
-    if job is None or job.finished or not job.ours:
+    if job is None or job.finished or not job.is_managed:
         known = views.memory.pop(key, None)
         if job is not None and known is not None and known.uid == job.uid and _too_many_succeeded(job):
             words = "Too many succeeded pods running after completion count reached"
@@ -62,26 +62,26 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     memory: _Memory | None = views.memory.get(key)
     if memory is None or memory.uid != job.uid:
         memory = views.memory[key] = _Memory(job.uid)
-    plan.requeue_after = _rest(memory.rests_until, now)
+    plan.requeue_after = _throttle_delay(memory.rests_until, now)
     if plan.requeue_after is not None:
         return plan
-    pods = _claim(views, plan, job)
+    pods = _claim_pods(views, plan, job)
     if plan.writes:
         return plan
-    count = Count(job, pods, views[Detail], views[Outcome], now)
+    count = JobState(job, pods, views[PodDetail], views[Outcome], now)
     numbers = count.seen()
-    ending = _ending(count, plan, _restarted(views, count, plan, memory.restarts))
+    ending = _finish_condition(count, plan, _exceeds_restart_limit(views, count, plan, memory.restarts))
     if count.index_limit is None:
         memory.streak.update(pods, count.has_outcome, count.ended_at)
     change: Change = ""
     if ending is not None:
-        _remove(count, plan, count.active, tracked=True)
-        numbers = _without(numbers, count.active)
+        _delete_pods(count, plan, count.active, tracked=True)
+        numbers = _subtract_pods(numbers, count.active)
     else:
         if job.deleted is None:
-            numbers = _manage(count, plan, numbers, memory.streak.wait(now))
-        if _complete(count, numbers):
-            ending = Ending(True, "CompletionsReached", "Reached expected number of succeeded pods")
+            numbers = _scale_pods(count, plan, numbers, memory.streak.wait(now))
+        if _is_complete(count, numbers):
+            ending = FinishCondition(True, "CompletionsReached", "Reached expected number of succeeded pods")
         elif job.deleted is None:
             change = _suspension(count)
     if plan.writes:
@@ -89,8 +89,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan.failed = lambda error: writes(count, count.seen(), None, change, 0)
     group = max((write.group for write in plan.writes), default=-1) + 1
     plan.writes += writes(count, numbers, ending, change, group)
-    if len(pods) > _FEW and len(plan.writes) < _BURST:
-        memory.rests_until = now + timedelta(seconds=len(pods) / _PODS_A_SECOND)
+    if len(pods) > _SMALL_JOB_PODS and len(plan.writes) < _BURST:
+        memory.rests_until = now + timedelta(seconds=len(pods) / _PODS_PER_SECOND)
     return plan
 
 
@@ -103,18 +103,18 @@ def _warning(job: Job, reason: str, message: str) -> Event:
     return Event(reference(JOBS, job.namespace, job.name, job.uid), reason, message, "Warning")
 
 
-def _rest(until: datetime | None, now: datetime) -> float | None:
+def _throttle_delay(until: datetime | None, now: datetime) -> float | None:
     """Seconds until the next reconcile of a large Job; None: now."""
     left = (until - now).total_seconds() if until is not None else 0.0
     return left if left > 0 else None
 
 
-def _claim(views: Views, plan: Plan, job: Job) -> list[Pod]:
+def _claim_pods(views: Views, plan: Plan, job: Job) -> list[Pod]:
     """The Job's pods. If some are being adopted or released, decide nothing else before that is done."""
     pods = views[Pod]
     if job.deleted is None:
         owner = controller_reference(JOBS, job.name, job.uid)
-        for pod in beside(job, pods.strays(job.uid, job.selector)):
+        for pod in in_same_namespace(job, pods.strays(job.uid, job.selector)):
             body: Object = {
                 "metadata": {
                     "ownerReferences": [{"$patch": "delete", "uid": job.uid}],
@@ -126,69 +126,71 @@ def _claim(views: Views, plan: Plan, job: Job) -> list[Pod]:
         for pod in adoptable(views, JOBS, job, orphans):
             body = {"metadata": {"ownerReferences": [owner], "finalizers": [TRACKING]}}
             plan.writes.append(_patch(pod, body))
-    return beside(job, pods.controlled_by(job.uid))
+    return in_same_namespace(job, pods.controlled_by(job.uid))
 
 
 def _patch(pod: Pod, body: Object) -> Write:
     return Write("patch", PODS, pod.namespace, pod.name, body, patch_type="strategic", uid=pod.uid, missing_ok=True)
 
 
-def _ending(count: Count, plan: Plan, restarted: bool) -> Ending | None:
+def _finish_condition(count: JobState, plan: Plan, restarted: bool) -> FinishCondition | None:
     """Why the Job ends early. An earlier decision stays. restarted: its containers have restarted too often."""
     spec = count.spec
     for each in count.status.get("conditions") or ():
         if each["type"] in ("SuccessCriteriaMet", "FailureTarget") and each["status"] == "True":
-            return Ending(each["type"] == "SuccessCriteriaMet", each.get("reason", ""), each.get("message", ""))
+            return FinishCondition(
+                each["type"] == "SuccessCriteriaMet", each.get("reason", ""), each.get("message", "")
+            )
     if spec.get("podFailurePolicy"):
         for pod in count.pods:
             message = count.verdict(pod).message if count.failed(pod) else ""
             if message:
-                return Ending(False, "PodFailurePolicy", message)
+                return FinishCondition(False, "PodFailurePolicy", message)
     if count.failures > spec.get("backoffLimit", 6) or restarted:
-        return Ending(False, "BackoffLimitExceeded", "Job has reached the specified backoff limit")
+        return FinishCondition(False, "BackoffLimitExceeded", "Job has reached the specified backoff limit")
     deadline = spec.get("activeDeadlineSeconds")
     if deadline is not None and not spec.get("suspend"):
         # A resumed Job starts its deadline again.
         started = None if count.job.is_true("Suspended") else time_or_none(count.status.get("startTime"))
         left = deadline - (count.now - (started or count.now)).total_seconds()
         if left <= 0:
-            return Ending(False, "DeadlineExceeded", "Job was active longer than specified deadline")
-        _look_again(plan, left)
+            return FinishCondition(False, "DeadlineExceeded", "Job was active longer than specified deadline")
+        _requeue(plan, left)
     if not count.indexed:
         return None
     failed, completions = indexes.total(count.failed_indexes or []), count.completions or 0
     if failed > spec.get("maxFailedIndexes", completions):
         words = "Job has exceeded the specified maximal number of failed indexes"
-        return Ending(False, "MaxFailedIndexesExceeded", words)
+        return FinishCondition(False, "MaxFailedIndexesExceeded", words)
     if failed and failed + count.successes >= completions:
-        return Ending(False, "FailedIndexes", "Job has failed indexes")
-    met = policy.success(spec.get("successPolicy"), completions, count.succeeded_indexes)
-    return Ending(True, "SuccessPolicy", met) if met else None
+        return FinishCondition(False, "FailedIndexes", "Job has failed indexes")
+    met = policy.match_success_policy(spec.get("successPolicy"), completions, count.succeeded_indexes)
+    return FinishCondition(True, "SuccessPolicy", met) if met else None
 
 
-def _restarted(views: Views, count: Count, plan: Plan, restarts: Restarts) -> bool:
+def _exceeds_restart_limit(views: Views, count: JobState, plan: Plan, restarts: Restarts) -> bool:
     """Whether containers that are restarted in place have failed too often."""
     if ((count.spec.get("template") or {}).get("spec") or {}).get("restartPolicy") != "OnFailure":
         return False
-    if restarts.reach(max(count.spec.get("backoffLimit", 6), 1), count.pods, views):
+    if restarts.reach_limit(max(count.spec.get("backoffLimit", 6), 1), count.pods, views):
         return True
     if not restarts.complete:
-        _look_again(plan, _READ_AGAIN)
+        _requeue(plan, _REREAD_SECONDS)
     return False
 
 
-def _complete(count: Count, numbers: Numbers) -> bool:
+def _is_complete(count: JobState, numbers: PodCounts) -> bool:
     """Without a number of completions, one success is enough once all pods have ended."""
     return numbers.active == 0 and count.successes >= (1 if count.completions is None else count.completions)
 
 
-def _suspension(count: Count) -> Change:
+def _suspension(count: JobState) -> Change:
     if count.spec.get("suspend"):
         return "" if count.job.is_true("Suspended") else "Suspended"
     return "Resumed" if count.job.is_true("Suspended") else ""
 
 
-def _manage(count: Count, plan: Plan, numbers: Numbers, pause: float) -> Numbers:
+def _scale_pods(count: JobState, plan: Plan, numbers: PodCounts, pause: float) -> PodCounts:
     """Create or delete pods as needed; returns the numbers after the plan. pause: the rest of the Job's back-off."""
     spec, active = count.spec, count.active
     parallelism = spec.get("parallelism", 1)
@@ -203,30 +205,30 @@ def _manage(count: Count, plan: Plan, numbers: Numbers, pause: float) -> Numbers
     if surplus:
         if not spec.get("suspend"):
             surplus = surplus[: _burst(count)]
-        _remove(count, plan, surplus, tracked=False)
-        return _without(numbers, surplus)
-    missing = wanted - len(active) - (numbers.terminating if count.waits else 0)
+        _delete_pods(count, plan, surplus, tracked=False)
+        return _subtract_pods(numbers, surplus)
+    missing = wanted - len(active) - (numbers.terminating if count.waits_for_consumer else 0)
     if missing <= 0 or spec.get("suspend"):
         return numbers
     if pause:
-        _look_again(plan, pause)
+        _requeue(plan, pause)
         return numbers
-    made = _make(count, plan, min(missing, _burst(count), burst(spec.get("template"))))
-    return Numbers(numbers.active + made, numbers.ready, numbers.terminating)
+    made = _create_pods(count, plan, min(missing, _burst(count), burst(spec.get("template"))))
+    return PodCounts(numbers.active + made, numbers.ready, numbers.terminating)
 
 
-def _burst(count: Count) -> int:
-    return max(_BURST, len(count.active), len(count.pods) // _PODS_A_NEW_ONE)
+def _burst(count: JobState) -> int:
+    return max(_BURST, len(count.active), len(count.pods) // _PODS_PER_CREATION)
 
 
-def _surplus(count: Count, too_many: int) -> list[Pod]:
+def _surplus(count: JobState, too_many: int) -> list[Pod]:
     """The active pods to delete: those whose index is invalid or has another pod, and the surplus."""
     own = {pod.number for pod in count.active if count.valid(pod)}
     doubled = count.indexed and len(own) < len(count.active)
     if too_many <= 0 and not doubled:
         return []
     going: list[Pod] = []
-    staying = sorted(count.active, key=lambda pod: value(count.detail(pod)))
+    staying = sorted(count.active, key=lambda pod: deletion_order(count.detail(pod)))
     if doubled:
         last = {pod.number: pod for pod in staying if count.valid(pod)}
         going = [pod for pod in staying if last.get(pod.number) is not pod]
@@ -234,14 +236,14 @@ def _surplus(count: Count, too_many: int) -> list[Pod]:
     return going + staying[: max(0, too_many - len(going))]
 
 
-def _make(count: Count, plan: Plan, missing: int) -> int:
+def _create_pods(count: JobState, plan: Plan, missing: int) -> int:
     """Plan new pods, or requeue for the end of their back-off; returns how many."""
     job = count.job
     regarding = reference(JOBS, job.namespace, job.name, job.uid)
     numbered: list[int | None] = [None] * missing
     if count.indexed:
         numbered = list(_indexes(count, plan, missing))
-    maker = Maker(job)
+    maker = PodBuilder(job)
     done = Event(regarding, "SuccessfulCreate", "Created pod: {name}")
     failed = Event(regarding, "FailedCreate", "Error creating: {error}", "Warning")
     for index, group in zip(numbered, slow_start(len(numbered)), strict=True):
@@ -252,24 +254,28 @@ def _make(count: Count, plan: Plan, missing: int) -> int:
     return len(numbered)
 
 
-def _indexes(count: Count, plan: Plan, missing: int) -> list[int]:
+def _indexes(count: JobState, plan: Plan, missing: int) -> list[int]:
     """The indexes that get a pod now."""
-    busy = [pod.number for pod in count.pods if pod.number >= 0 and (pod.active or (count.waits and pod.terminating))]
-    taken = indexes.union(count.succeeded_indexes, count.failed_indexes or [], indexes.of(busy))
+    busy = [
+        pod.number
+        for pod in count.pods
+        if pod.number >= 0 and (pod.active or (count.waits_for_consumer and pod.terminating))
+    ]
+    taken = indexes.union(count.succeeded_indexes, count.failed_indexes or [], indexes.from_indexes(busy))
     found = indexes.missing(taken, missing, count.completions or 0)
-    pauses = {index: _index_pause(count, index) for index in found if index in count.replaced}
+    pauses = {index: _index_backoff(count, index) for index in found if index in count.replaced}
     now = [index for index in found if not pauses.get(index)]
     if pauses and not now:
-        _look_again(plan, min(pauses.values()))
+        _requeue(plan, min(pauses.values()))
     return now
 
 
-def _index_pause(count: Count, index: int) -> float:
+def _index_backoff(count: JobState, index: int) -> float:
     pod = count.replaced[index]
-    return backoff.wait(sum(count.index_failures(pod)) + 1, count.ended_at(pod), count.now)
+    return backoff.remaining_delay(sum(count.index_failures(pod)) + 1, count.ended_at(pod), count.now)
 
 
-def _failures_before(count: Count, index: int) -> tuple[int, int]:
+def _failures_before(count: JobState, index: int) -> tuple[int, int]:
     """The counts that a new pod takes over from the one that it replaces."""
     before = count.replaced.get(index)
     if before is None:
@@ -278,7 +284,7 @@ def _failures_before(count: Count, index: int) -> tuple[int, int]:
     return (counted + 1, ignored) if count.verdict(before).counted else (counted, ignored + 1)
 
 
-def _remove(count: Count, plan: Plan, pods: list[Pod], *, tracked: bool) -> None:
+def _delete_pods(count: JobState, plan: Plan, pods: list[Pod], *, tracked: bool) -> None:
     """Plan deletions. tracked: the pods still have to be counted, so they keep their finalizer."""
     job = count.job
     regarding = reference(JOBS, job.namespace, job.name, job.uid)
@@ -301,12 +307,12 @@ def _remove(count: Count, plan: Plan, pods: list[Pod], *, tracked: bool) -> None
         )
 
 
-def _without(numbers: Numbers, pods: list[Pod]) -> Numbers:
+def _subtract_pods(numbers: PodCounts, pods: list[Pod]) -> PodCounts:
     ready = sum(pod.ready == "True" for pod in pods)
-    return Numbers(numbers.active - len(pods), numbers.ready - ready, numbers.terminating + len(pods))
+    return PodCounts(numbers.active - len(pods), numbers.ready - ready, numbers.terminating + len(pods))
 
 
-def _look_again(plan: Plan, seconds: float) -> None:
+def _requeue(plan: Plan, seconds: float) -> None:
     plan.requeue_after = min(seconds, plan.requeue_after or seconds)
 
 
@@ -324,7 +330,7 @@ CONTROLLER = Controller(
             ),
             labels=True,
         ),
-        Watch(PODS, Detail),
+        Watch(PODS, PodDetail),
         Watch(PODS, Outcome),
     ),
     writes=(

@@ -18,15 +18,16 @@ from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
+from knarr.kits.objects import find_controller
 
 _JOB_NAME: Final = "metadata.ownerReferences[kind=Job].name"
 # One plan releases this many pods, or a twentieth of those of a large Job.
-_AT_ONCE: Final = 500
+_BATCH_SIZE: Final = 500
 _ROUNDS: Final = 20
-_NEXT_ROUND: Final = 0.1
+_REQUEUE_SECONDS: Final = 0.1
 
 
-class Ended(NamedTuple):
+class JobOutcome(NamedTuple):
     """The fields of a Job that tell when its pods have to be checked."""
 
     namespace: str
@@ -38,7 +39,7 @@ class Ended(NamedTuple):
     manager: Annotated[str | None, "spec.managedBy"]
 
 
-class Tracked(NamedTuple):
+class TrackedPod(NamedTuple):
     namespace: str
     name: str
     uid: str
@@ -54,32 +55,28 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     Job may never change again."""
     plan = Plan()
     namespace, name = split(key)
-    pods = [pod for pod in views[Tracked].with_field(_JOB_NAME, name) if pod.namespace == namespace]
-    if (named := views[Tracked].get(namespace, name)) is not None and named.job_name != name:
+    pods = [pod for pod in views[TrackedPod].with_field(_JOB_NAME, name) if pod.namespace == namespace]
+    if (named := views[TrackedPod].get(namespace, name)) is not None and named.job_name != name:
         pods.append(named)
-    orphans = [pod for pod in pods if TRACKING in (pod.finalizers or ()) and _orphaned(views, pod)]
-    batch = orphans[: max(_AT_ONCE, len(pods) // _ROUNDS)]
+    orphans = [pod for pod in pods if TRACKING in (pod.finalizers or ()) and _is_orphaned(views, pod)]
+    batch = orphans[: max(_BATCH_SIZE, len(pods) // _ROUNDS)]
     # The view of Jobs may be behind that of pods, so the server confirms that the Job of a live pod is gone.
-    owners = (_controller(pod) for pod in batch if pod.deleted is None)
-    unseen = {(each["name"], each["uid"]) for each in owners if each and views[Ended].of_uid(each["uid"]) is None}
+    owners = (find_controller(pod.owners) for pod in batch if pod.deleted is None)
+    unseen = {(each["name"], each["uid"]) for each in owners if each and views[JobOutcome].of_uid(each["uid"]) is None}
     plan.writes += [Write("absent", JOBS, namespace, job, uid=uid, missing_ok=True) for job, uid in sorted(unseen)]
     plan.writes += [release(namespace, pod.name, pod.uid, 1) for pod in batch]
     if len(batch) < len(orphans):
-        plan.requeue_after = _NEXT_ROUND
+        plan.requeue_after = _REQUEUE_SECONDS
     return plan
 
 
-def _controller(pod: Tracked) -> dict[str, Any] | None:
-    return next((each for each in pod.owners or () if each.get("controller")), None)
-
-
-def _orphaned(views: Views, pod: Tracked) -> bool:
-    owner = _controller(pod)
+def _is_orphaned(views: Views, pod: TrackedPod) -> bool:
+    owner = find_controller(pod.owners)
     if owner is None:
         return True
     if (owner["apiVersion"], owner["kind"]) != (JOBS.api_version, JOBS.kind):
         return False
-    job = views[Ended].get(pod.namespace, owner["name"])
+    job = views[JobOutcome].get(pod.namespace, owner["name"])
     if job is None or job.uid != owner["uid"]:
         return True
     return "True" in (job.complete, job.failed) and job.manager in (None, CONTROLLER_NAME)
@@ -89,8 +86,8 @@ CONTROLLER = Controller(
     name="job-orphans",
     account="job-orphans-controller",
     watches=(
-        Watch(JOBS, Ended, (Itself(),)),
-        Watch(PODS, Tracked, (Itself(containing=("metadata.finalizers", TRACKING)),), indexes=(_JOB_NAME,)),
+        Watch(JOBS, JobOutcome, (Itself(),)),
+        Watch(PODS, TrackedPod, (Itself(containing=("metadata.finalizers", TRACKING)),), indexes=(_JOB_NAME,)),
     ),
     writes=(Writes(JOBS, ("get",)), Writes(PODS, ("patch",))),
     reconcile=reconcile,

@@ -27,13 +27,13 @@ from knarr.controllers._storage.rows import (
     PROVISIONER,
     SELECTED_NODE,
     Claim,
-    Class,
     Node,
+    StorageClass,
     Volume,
-    claim_is_gone,
-    claim_is_unchanged,
+    clear_selected_node,
     patch_volume,
-    withdraw_node,
+    require_claim_gone,
+    require_claim_unchanged,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
@@ -70,40 +70,40 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if (node := views[Node].get("", name)) is not None:
             _mark_listed(views, plan, node)
         if (volume := views[Volume].get("", name)) is not None:
-            _maintain(views, plan, volume)
+            _sync_volume(views, plan, volume)
         elif not name.startswith("pvc-"):
             for volume in views[Volume].with_field(_CLAIM_UID, name):
-                _withdraw_removal(views, plan, volume)
+                _cancel_removal(views, plan, volume)
         elif (claim := views[Claim].of_uid(name.removeprefix("pvc-"))) is not None and _needs_volume(views, claim):
             # The volume was deleted before the claim was bound to it, unless the view of claims is behind.
-            _make(views, plan, claim)
+            _provision(views, plan, claim)
             if plan.writes:
-                plan.writes = [claim_is_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
+                plan.writes = [require_claim_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
         return plan
     if (pod := views[Pod].get(namespace, name)) is not None:
         _mark_used(views, plan, pod)
     if (claim := views[Claim].get(namespace, name)) is not None:
         if _needs_volume(views, claim):
-            _make(views, plan, claim)
+            _provision(views, plan, claim)
         elif (volume := views[Volume].get("", claim.volume_name or "")) is not None:
-            _grow(plan, claim, volume)
+            _expand(plan, claim, volume)
     return plan
 
 
-def _maintain(views: Views, plan: Plan, volume: Volume) -> None:
+def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
     """One step at a time, because each write names the volume's revision. The write wakes the key again."""
-    if volume.says(PROVISIONED_BY) != NAME:
+    if volume.annotation(PROVISIONED_BY) != NAME:
         return
     _remove(views, plan, volume)
     if not plan.writes:
-        _keep_finalizer(plan, volume)
+        _sync_finalizer(plan, volume)
     if not plan.writes and (claim := views[Claim].of_uid(volume.claim_uid)) is not None:
-        _grow(plan, claim, volume)
-    if not plan.writes and not volume.says(CREATED) and (node := _node_of(views, volume)) is not None:
+        _expand(plan, claim, volume)
+    if not plan.writes and not volume.annotation(CREATED) and (node := _node_of(views, volume)) is not None:
         _mark_listed(views, plan, node, only=volume.name)
 
 
-def _keep_finalizer(plan: Plan, volume: Volume) -> None:
+def _sync_finalizer(plan: Plan, volume: Volume) -> None:
     """Keep the finalizer on a volume whose folder will have to be removed. A volume that is deleted without a claim is
     never released, so its folder stays."""
     will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_host(volume))
@@ -138,20 +138,20 @@ def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
 
 
 def _mark_created(plan: Plan, volume: Volume) -> None:
-    if volume.says(PROVISIONED_BY) == NAME and not volume.says(CREATED):
+    if volume.annotation(PROVISIONED_BY) == NAME and not volume.annotation(CREATED):
         body = {"metadata": {"annotations": {CREATED: "true"}}}
         plan.writes.append(Write("patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, missing_ok=True))
 
 
 def _needs_volume(views: Views, claim: Claim) -> bool:
-    provisioner = claim.says(PROVISIONER if claim.has(PROVISIONER) else OLD_PROVISIONER)
+    provisioner = claim.annotation(PROVISIONER if claim.has(PROVISIONER) else OLD_PROVISIONER)
     is_waiting = provisioner == NAME and claim.deleted is None and not claim.volume_name
     return is_waiting and views[Volume].get("", f"pvc-{claim.uid}") is None
 
 
-def _make(views: Views, plan: Plan, claim: Claim) -> None:
-    found, chosen = views[Class].get("", claim.storage_class), claim.says(SELECTED_NODE)
-    if found is None or found.provisioner != NAME or (found.waits and not chosen):
+def _provision(views: Views, plan: Plan, claim: Claim) -> None:
+    found, chosen = views[StorageClass].get("", claim.storage_class), claim.annotation(SELECTED_NODE)
+    if found is None or found.provisioner != NAME or (found.waits_for_consumer and not chosen):
         return
     node = views[Node].get("", chosen)
     regarding = reference(PERSISTENT_VOLUME_CLAIMS, claim.namespace, claim.name, claim.uid)
@@ -160,7 +160,7 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
         wrong = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
     elif node is None:
         wrong = f'node "{chosen}" not found'
-        plan.writes.append(withdraw_node(claim))
+        plan.writes.append(clear_selected_node(claim))
     elif not node.folder:
         wrong = f"node {chosen} does not report its volume directory"
     elif set(claim.get("accessModes") or ()) - {"ReadWriteOnce", "ReadWriteOncePod"}:
@@ -205,11 +205,11 @@ def _make(views: Views, plan: Plan, claim: Claim) -> None:
     plan.writes.append(Write("create", PERSISTENT_VOLUMES, body=body, exists_ok=True, on_success=done))
 
 
-def _grow(plan: Plan, claim: Claim, volume: Volume) -> None:
+def _expand(plan: Plan, claim: Claim, volume: Volume) -> None:
     """A folder has no size, so the requested one is only recorded."""
     is_bound = claim.phase == "Bound" and claim.volume_name == volume.name and volume.is_for(claim)
     is_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
-    if is_bound and is_small and volume.says(PROVISIONED_BY) == NAME:
+    if is_bound and is_small and volume.annotation(PROVISIONED_BY) == NAME:
         plan.writes.append(patch_volume(volume, {"spec": {"capacity": {"storage": claim.requests["storage"]}}}))
 
 
@@ -230,8 +230,8 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
         return
     claim = views[Claim].of_uid(volume.claim_uid)
     if claim is None or claim.volume_name in (None, "", volume.name):
-        plan.writes.append(claim_is_gone(volume))
-    elif volume.name != f"pvc-{claim.uid}" or volume.says(CREATED):
+        plan.writes.append(require_claim_gone(volume))
+    elif volume.name != f"pvc-{claim.uid}" or volume.annotation(CREATED):
         # Somebody has pointed a used volume at a claim that has another one. Its data stays as long as that claim.
         plan.requeue_after = _RECHECK_SECONDS
         return
@@ -258,11 +258,11 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
         plan.writes.append(replace(finish, group=5, missing_ok=True))
 
 
-def _withdraw_removal(views: Views, plan: Plan, volume: Volume) -> None:
+def _cancel_removal(views: Views, plan: Plan, volume: Volume) -> None:
     """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This has a key of its own,
     because the volume's is busy with that removal."""
     is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
-    if is_retained and volume.says(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
+    if is_retained and volume.annotation(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
         plan.writes.append(replace(_mark_released(node, volume, None, group=0), missing_ok=True))
 
 
@@ -279,7 +279,7 @@ def _node_of(views: Views, volume: Volume) -> Node | None:
 
 
 def _host(volume: Volume) -> str:
-    """The host name of its node; "" if the volume does not have the form that `_make` gives it."""
+    """The host name of its node; "" if the volume does not have the form that `_provision` gives it."""
     if not (volume.get("local") or {}).get("path", "").endswith(f"/{volume.name}"):
         return ""
     match volume.get("nodeAffinity"):
@@ -302,7 +302,7 @@ CONTROLLER = Controller(
         Watch(
             PERSISTENT_VOLUMES, Volume, (Itself(), NamedByField(_CLAIM_UID, fields=("spec",))), indexes=(_CLAIM_UID,)
         ),
-        Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=_PENDING),)),
+        Watch(STORAGE_CLASSES, StorageClass, (Every(Claim, with_field=_PENDING),)),
         Watch(
             NODES,
             Node,

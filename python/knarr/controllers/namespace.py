@@ -20,8 +20,8 @@ from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import format_time, parse_time
 
-_LOOK: Final = 0.3  # while the contents are being deleted
-_LOOK_SLOW: Final = 5.0  # once only finalizers or terminating pods are left
+_POLL_SECONDS: Final = 0.3  # while the contents are being deleted
+_SLOW_POLL_SECONDS: Final = 5.0  # once only finalizers or terminating pods are left
 _NOT_SERVED: Final = (404, 405)  # the kind was removed after discovery
 
 
@@ -76,7 +76,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             ]
         elif waiting:
             content.append(Write("deletecollection", resource, found.name, group=1))
-    empty, errors = _confirm_empty(views, found.name) if not remaining and _complete(views) else (False, "")
+    empty, errors = _confirm_empty(views, found.name) if not remaining and _is_catalog_complete(views) else (False, "")
     conditions = _conditions(views, found, remaining, errors, now)
     # Contents are deleted by the namespace's name. This write comes first, even if it changes nothing: it fails if the
     # view is behind, and the name may belong to a new namespace.
@@ -88,7 +88,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     plan.writes += content
     if not empty:
         plan.report.append(f"{sum(len(rows) for _, rows in remaining)} objects remain")
-        plan.requeue_after = _LOOK if fresh or len(remaining) == 1 else min(_LOOK_SLOW, _age(found, now))
+        plan.requeue_after = (
+            _POLL_SECONDS if fresh or len(remaining) == 1 else min(_SLOW_POLL_SECONDS, _age(found, now))
+        )
         return plan
     for resource in views.catalog.unseen:
         if resource.namespaced:
@@ -120,15 +122,15 @@ def _confirm_empty(views: Views, namespace: str) -> tuple[bool, str]:
     return empty and not errors, "; ".join(errors)
 
 
-def _complete(views: Views) -> bool:
+def _is_catalog_complete(views: Views) -> bool:
     """Whether the catalog has all kinds, also those that were defined or registered a moment ago."""
     known = {resource.group_resource for resource in (*views.catalog.entries, *views.catalog.unseen)}
-    served = (row.name for row in views[Definition].all() if _established(row))
+    served = (row.name for row in views[Definition].all() if _is_established(row))
     aggregated = {row.uid for row in views[ApiService].all() if row.service}
     return views.catalog.complete and aggregated <= views.catalog.api_services and known.issuperset(served)
 
 
-def _established(row: Definition) -> bool:
+def _is_established(row: Definition) -> bool:
     found = condition(row.conditions, "Established")
     return found is not None and found.get("status") == "True"
 
@@ -136,7 +138,7 @@ def _established(row: Definition) -> bool:
 def _age(found: Namespace, now: datetime) -> float:
     """Seconds since the deletion. Most namespaces are empty within seconds, so early checks are more frequent."""
     since = parse_time(found.deleted) if found.deleted else now
-    return max(_LOOK, (now - since).total_seconds() / 4)
+    return max(_POLL_SECONDS, (now - since).total_seconds() / 4)
 
 
 def _conditions(

@@ -33,8 +33,8 @@ _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a gra
 _GRACE: Final = 50.0  # seconds without heartbeat
 # The part of the grace period between two checks. If a node's clock is set back, its last heartbeat is dated to the
 # previous check, and the rest of the period must suffice for another one.
-_LOOK_PART: Final = 0.6
-_STARTUP: Final = 60.0  # grace period in seconds for a node that has never reported
+_CHECK_FRACTION: Final = 0.6
+_STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
 _REASON: Final = "NodeNotReady"
 _KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
@@ -47,8 +47,8 @@ _BY_CONDITION: Final = {
     "NetworkUnavailable": "node.kubernetes.io/network-unavailable",
 }
 _UNSCHEDULABLE: Final = "node.kubernetes.io/unschedulable"
-_EVICTING: Final = {(_NOT_READY, "NoExecute"), (_UNREACHABLE, "NoExecute")}
-_OURS: Final = _EVICTING | {
+_EVICTION_TAINTS: Final = {(_NOT_READY, "NoExecute"), (_UNREACHABLE, "NoExecute")}
+_MANAGED_TAINTS: Final = _EVICTION_TAINTS | {
     (key, "NoSchedule") for key in (_NOT_READY, _UNREACHABLE, _UNSCHEDULABLE, *_BY_CONDITION.values())
 }
 
@@ -87,13 +87,13 @@ class ZoneMember(NamedTuple):
     excluded: Annotated[str | None, "metadata.labels['node.kubernetes.io/exclude-disruption']"]
 
 
-class Heard(NamedTuple):
+class NodeHealth(NamedTuple):
     """The last observed heartbeat of a node."""
 
     uid: str
     signs: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
     at: datetime  # when the heartbeat arrived
-    looked: datetime  # the time of the last check
+    checked: datetime  # the time of the last check
 
 
 class Lease(NamedTuple):
@@ -117,19 +117,19 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a Node."""
     plan = Plan()
     node = views[Node].get("", split(key)[1])
-    seen: dict[str, Heard] = views.memory.setdefault("heartbeats", {})
+    seen: dict[str, NodeHealth] = views.memory.setdefault("heartbeats", {})
     if node is None:
         seen.pop(key, None)
         return plan
-    state = _state(node)
+    state = _ready_status(node)
     left = _grace_left(views, node, seen, key, now)
-    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace(views) * _LOOK_PART)
+    plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace(views) * _CHECK_FRACTION)
     if left < 0 and state != "Unknown":
         # The rest follows when the view has this write: the node may have reported meanwhile.
         plan.writes.append(_mark_unknown(node, now))
         return plan
-    unwell = state in ("False", "Unknown")  # a new node has its grace period to report
-    wait = _wait(views, node, now) if unwell else 0.0
+    unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
+    wait = _eviction_delay(views, node, now) if unhealthy else 0.0
     patch: Object = {}
     if (taints := _taints(node, now, leave=wait == 0)) is not None:
         patch["spec"] = {"taints": taints}
@@ -139,17 +139,17 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         plan.writes.append(
             Write("patch", NODES, "", node.name, patch, uid=node.uid, revision=node.revision, missing_ok=True)
         )
-    if unwell:
+    if unhealthy:
         plan.requeue_after = min(plan.requeue_after, _PERIOD, wait + _MARGIN if wait else _PERIOD)
     if state == "Unknown":  # a node that still reports knows best whether its pods are ready
-        plan.writes += _unready(views, node, now)
+        plan.writes += _mark_pods_not_ready(views, node, now)
     return plan
 
 
 def _mark_unknown(node: Node, now: datetime) -> Write:
     event = Event(reference(NODES, "", node.name, node.uid), _REASON, f"Node {node.name} status is now: {_REASON}")
-    where = (NODES, "", node.name, {"status": {"conditions": _unknown(node, now)}}, "status")
-    on_success = event if _state(node) == "True" else None
+    where = (NODES, "", node.name, {"status": {"conditions": _unknown_conditions(node, now)}}, "status")
+    on_success = event if _ready_status(node) == "True" else None
     return Write(
         "patch", *where, "strategic", uid=node.uid, revision=node.revision, missing_ok=True, on_success=on_success
     )
@@ -161,17 +161,17 @@ def _beta_labels(node: Node) -> dict[str, str]:
     return {key: stable for key, stable, beta in labels if stable is not None and stable != beta}
 
 
-def _wait(views: Views, node: Node, now: datetime) -> float:
+def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
     """Seconds until the pods of a node that is not ready may be evicted. 0: now, or they already are."""
     zones: Zones = views.memory.setdefault("zones", Zones())
     if not zones.fresh(now):
         states = (
             (_zone(one), one.ready == "True" if one.excluded is None else None) for one in views[ZoneMember].all()
         )
-        zones.look(states, rates(views.settings), now)
+        zones.refresh(states, rates(views.settings), now)
     if zones.stopped:
         return float("inf")
-    told = any((taint["key"], taint["effect"]) in _EVICTING for taint in node.taints or ())
+    told = any((taint["key"], taint["effect"]) in _EVICTION_TAINTS for taint in node.taints or ())
     return 0.0 if told else zones.wait(_zone(node), now)
 
 
@@ -181,7 +181,7 @@ def _zone(node: Node | ZoneMember) -> str:
     return f"{region or ''}/{zone or ''}"
 
 
-def _state(node: Node) -> str | None:
+def _ready_status(node: Node) -> str | None:
     """The status of the condition Ready."""
     return (condition(node.conditions, "Ready") or {}).get("status")
 
@@ -190,7 +190,7 @@ def _grace(views: Views) -> float:
     return float(views.settings.get("node_grace_seconds", _GRACE))
 
 
-def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now: datetime) -> float:
+def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str, now: datetime) -> float:
     """Seconds that the node may stay silent; negative if it has been silent for too long. Its first appearance counts
     as a sign, unless it has neither a status nor a Lease."""
     lease = views[Lease].get("kube-node-lease", node.name)
@@ -201,22 +201,22 @@ def _grace_left(views: Views, node: Node, seen: dict[str, Heard], key: str, now:
     if before is None:
         at = now if ready or lease else time_or_none(node.created) or now
     else:
-        at = before.at if before.signs == signs else _came(before, renewed, now)
-    seen[key] = Heard(node.uid, signs, at, now)
-    grace = _grace(views) if ready else _STARTUP
+        at = before.at if before.signs == signs else _heartbeat_time(before, renewed, now)
+    seen[key] = NodeHealth(node.uid, signs, at, now)
+    grace = _grace(views) if ready else _STARTUP_GRACE
     return grace - (now - at).total_seconds()
 
 
-def _came(before: Heard, renewed: str | None, now: datetime) -> datetime:
+def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> datetime:
     """Estimate when the latest heartbeat arrived, from the interval between heartbeats on the node's own clock. The
     result is never before the last check."""
     times = time_or_none(before.signs[0]), time_or_none(renewed)
     if times[0] is None or times[1] is None or times[0] == times[1]:
         return now
-    return min(now, max(before.looked, before.at + (times[1] - times[0])))
+    return min(now, max(before.checked, before.at + (times[1] - times[0])))
 
 
-def _unknown(node: Node, now: datetime) -> list[Object]:
+def _unknown_conditions(node: Node, now: datetime) -> list[Object]:
     """The kubelet's conditions, set to Unknown. Conditions that already are stay unchanged."""
     time = format_time(now)
     after = list(node.conditions or ())
@@ -251,7 +251,7 @@ def _taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
     def want(key: str, effect: str) -> None:
         wanted[(key, effect)] = {"key": key, "effect": effect}
 
-    state = _state(node)
+    state = _ready_status(node)
     if state in ("False", "Unknown"):
         for effect in ("NoSchedule", "NoExecute") if leave else ("NoSchedule",):
             want(_NOT_READY if state == "False" else _UNREACHABLE, effect)
@@ -266,14 +266,18 @@ def _taints(node: Node, now: datetime, *, leave: bool) -> list[Object] | None:
     for taint in before:
         place = (taint["key"], taint["effect"])
         # A node registers with not-ready:NoSchedule before it has any condition.
-        if place not in _OURS or wanted.pop(place, None) is not None or (state is None and taint["key"] == _NOT_READY):
+        if (
+            place not in _MANAGED_TAINTS
+            or wanted.pop(place, None) is not None
+            or (state is None and taint["key"] == _NOT_READY)
+        ):
             after.append(taint)
     for taint in wanted.values():
         after.append(taint | {"timeAdded": format_time(now)})
     return None if after == before else after
 
 
-def _unready(views: Views, node: Node, now: datetime) -> list[Write]:
+def _mark_pods_not_ready(views: Views, node: Node, now: datetime) -> list[Write]:
     """Mark the node's pods as not ready, so that Services exclude them."""
     unready = {
         "type": "Ready",

@@ -31,15 +31,15 @@ from knarr.controllers._storage.rows import (
     PROVISIONER,
     SELECTED_NODE,
     Claim,
-    Class,
     Node,
+    StorageClass,
     Volume,
-    claim_is_gone,
-    claim_is_unchanged,
+    clear_selected_node,
     patch_claim,
     patch_volume,
+    require_claim_gone,
+    require_claim_unchanged,
     volumes_naming,
-    withdraw_node,
 )
 from knarr.controllers.runtime.declare import Controller, Identity, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
@@ -110,8 +110,8 @@ class _Binder:
         if claim.has(BIND_COMPLETED):
             self._sync_bound(claim)
         elif claim.volume_name:
-            self._sync_named(claim)
-        elif (volume := self._matcher.best(claim, self._taken)) is not None and _may_begin(claim, volume):
+            self._sync_prebound(claim)
+        elif (volume := self._matcher.best(claim, self._taken)) is not None and _may_bind(claim, volume):
             self._bind(claim, volume)
         elif claim.deleted is None:
             self._provision(claim)
@@ -121,14 +121,14 @@ class _Binder:
         volume = self._views[Volume].get("", name or "")
         if not name:
             text = "Bound claim has lost reference to PersistentVolume. Data on the volume is lost!"
-            self._lose(claim, None, "ClaimLost", text)
+            self._mark_lost(claim, None, "ClaimLost", text)
         elif volume is None:
-            self._lose(
+            self._mark_lost(
                 claim, None, "ClaimLost", "Bound claim has lost its PersistentVolume. Data on the volume is lost!"
             )
         elif not (volume.is_free or volume.is_for(claim) or volume.claim_uid == claim.uid):
             text = "Two claims are bound to the same volume, this one is bound incorrectly"
-            self._lose(claim, volume, "ClaimMisbound", text)
+            self._mark_lost(claim, volume, "ClaimMisbound", text)
         elif volume.is_free and claim.phase != "Bound" and volume.storage_class != claim.storage_class:
             # Unlike the phase, the annotation may come from the claim's author, whose quota may not allow this class.
             text = f'Cannot bind to requested volume "{name}": storageClassName does not match'
@@ -136,7 +136,7 @@ class _Binder:
         elif name not in self._taken:
             self._bind(claim, volume)
 
-    def _lose(self, claim: Claim, volume: Volume | None, reason: str, text: str) -> None:
+    def _mark_lost(self, claim: Claim, volume: Volume | None, reason: str, text: str) -> None:
         """Mark the claim Lost if the server confirms it. The view of volumes may be behind that of claims."""
         if claim.phase == "Lost":
             return
@@ -153,7 +153,7 @@ class _Binder:
         write = _claim_status(claim, {"phase": "Lost", **_WITHOUT_VOLUME})
         self.plan.writes.append(replace(write, on_success=_event(claim, reason, text, "Warning")))
 
-    def _sync_named(self, claim: Claim) -> None:
+    def _sync_prebound(self, claim: Claim) -> None:
         """A free volume must fit. Otherwise the claim could get, and later delete, the data of a class that its quota
         does not allow."""
         volume = self._views[Volume].get("", claim.volume_name or "")
@@ -165,12 +165,12 @@ class _Binder:
         elif volume.is_free and (why := mismatch(volume, claim)):
             text = f'Cannot bind to requested volume "{volume.name}": {why}'
             self._keep_pending(claim, _event(claim, "VolumeMismatch", text, "Warning"))
-        elif volume.name not in self._taken and _may_begin(claim, volume):
+        elif volume.name not in self._taken and _may_bind(claim, volume):
             self._bind(claim, volume)
 
     def _provision(self, claim: Claim) -> None:
         """No volume fits: record who will create one, or what the claim waits for."""
-        found = self._views[Class].get("", claim.storage_class)
+        found = self._views[StorageClass].get("", claim.storage_class)
         if not claim.names_class and (default := _default_class(self._views)) is not None:
             self.plan.writes.append(patch_claim(claim, {"spec": {"storageClassName": default.name}}))
         elif not claim.storage_class:
@@ -179,15 +179,15 @@ class _Binder:
         elif found is None:
             text = f'storageclass.storage.k8s.io "{claim.storage_class}" not found'
             self._keep_pending(claim, _event(claim, "ProvisioningFailed", text, "Warning"))
-        elif found.waits and not claim.has(SELECTED_NODE):
+        elif found.waits_for_consumer and not claim.has(SELECTED_NODE):
             text = "waiting for first consumer to be created before binding"
             self._keep_pending(claim, _event(claim, "WaitForFirstConsumer", text))
-        elif found.waits and found.provisioner == NO_PROVISIONER:
-            self.plan.writes.append(withdraw_node(claim))  # nobody will create a volume there
+        elif found.waits_for_consumer and found.provisioner == NO_PROVISIONER:
+            self.plan.writes.append(clear_selected_node(claim))  # nobody will create a volume there
         elif (found.provisioner or "").startswith(_IN_TREE):
             text = f"no volume plugin matched name: {found.provisioner}"
             self._keep_pending(claim, _event(claim, "ProvisioningFailed", text, "Warning"))
-        elif claim.says(PROVISIONER) != found.provisioner:
+        elif claim.annotation(PROVISIONER) != found.provisioner:
             annotations = {PROVISIONER: found.provisioner, OLD_PROVISIONER: found.provisioner}
             self.plan.writes.append(patch_claim(claim, {"metadata": {"annotations": annotations}}))
         else:
@@ -218,7 +218,7 @@ class _Binder:
             if volume.is_free:
                 body["metadata"] = {"annotations": {BOUND_BY_CONTROLLER: "yes"}}
             # A volume that is given to a claim which is already gone would be released, and perhaps deleted.
-            writes += [claim_is_unchanged(claim), patch_volume(volume, body, group=1)]
+            writes += [require_claim_unchanged(claim), patch_volume(volume, body, group=1)]
         if volume.phase != "Bound":
             writes.append(
                 replace(self._phase(volume, "Bound"), group=2, revision=0 if is_taken_now else volume.revision)
@@ -244,14 +244,14 @@ class _Binder:
             if volume.phase != "Available":
                 self.plan.writes.append(self._phase(volume, "Available"))
         elif claim is None or claim.uid != volume.claim_uid:
-            self._release(volume, claim_is_gone(volume))
+            self._release(volume, require_claim_gone(volume))
         elif not claim.volume_name:
             if modes_differ(volume, claim):
                 self.plan.events += _mode_events(claim, volume)
         elif claim.volume_name != volume.name:
-            self._give_up(volume)
+            self._unbind(volume)
 
-    def _give_up(self, volume: Volume) -> None:
+    def _unbind(self, volume: Volume) -> None:
         """Its claim has another volume, which is final. Only a volume that was created for the claim is released. One
         that was chosen for it, or that was bound or available before, may hold data."""
         is_new = volume.has(PROVISIONED_BY) and volume.phase not in ("Bound", "Available")
@@ -274,7 +274,7 @@ class _Binder:
         return replace(patch_volume(volume, {"status": status}), subresource="status")
 
 
-def _may_begin(claim: Claim, volume: Volume) -> bool:
+def _may_bind(claim: Claim, volume: Volume) -> bool:
     """A claim that is being deleted only gets a volume that is already its own. Any other would be released at once."""
     return claim.deleted is None or volume.claim_uid == claim.uid
 
@@ -283,9 +283,9 @@ def _age(claim: Claim) -> tuple[str, str]:
     return claim.created or "", claim.uid
 
 
-def _default_class(views: Views) -> Class | None:
+def _default_class(views: Views) -> StorageClass | None:
     """The newest default class. Ties are broken by name."""
-    defaults = sorted((each for each in views[Class].all() if each.is_default), key=lambda each: each.name)
+    defaults = sorted((each for each in views[StorageClass].all() if each.is_default), key=lambda each: each.name)
     return max(defaults, key=lambda each: each.created or "", default=None)
 
 
@@ -298,8 +298,8 @@ def _status_changes(claim: Claim, volume: Volume) -> Object:
     if claim.phase != "Bound":
         changes |= {"phase": "Bound", "capacity": volume.get("capacity")}
         with suppress(ValueError):  # the annotation may have any text
-            if quantity(volume.says(_PRE_RESIZE_CAPACITY)) > 0:
-                changes["capacity"] = {"storage": volume.says(_PRE_RESIZE_CAPACITY)}
+            if quantity(volume.annotation(_PRE_RESIZE_CAPACITY)) > 0:
+                changes["capacity"] = {"storage": volume.annotation(_PRE_RESIZE_CAPACITY)}
     # A CSI volume grows before its file system does, so its resizer or its node reports the claim's new capacity.
     elif not volume.get("csi") and size < min(
         amount(each, "storage") for each in (claim.requests, volume.get("capacity"))
@@ -312,8 +312,8 @@ def _status_changes(claim: Claim, volume: Volume) -> Object:
 
 def _reclaim_failure(volume: Volume) -> Event | None:
     """A provisioner deletes its own volumes. Nobody here deletes or empties other volumes."""
-    policy, provisioner = volume.get("persistentVolumeReclaimPolicy"), volume.says(PROVISIONED_BY)
-    if volume.says(_MIGRATED_TO):
+    policy, provisioner = volume.get("persistentVolumeReclaimPolicy"), volume.annotation(PROVISIONED_BY)
+    if volume.annotation(_MIGRATED_TO):
         return None
     if policy == "Recycle":
         return _event(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!", "Warning")
@@ -350,7 +350,7 @@ CONTROLLER = Controller(
     watches=(
         Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Itself(),), indexes=("status.phase", "spec.volumeName")),
         Watch(PERSISTENT_VOLUMES, Volume, (Itself(),), indexes=("status.phase", "spec.claimRef.name"), labels=True),
-        Watch(STORAGE_CLASSES, Class, (Every(Claim, with_field=("status.phase", "Pending")),)),
+        Watch(STORAGE_CLASSES, StorageClass, (Every(Claim, with_field=("status.phase", "Pending")),)),
         Watch(PERSISTENT_VOLUMES, Identity),
         Watch(NODES, Node),
     ),

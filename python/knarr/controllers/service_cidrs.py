@@ -18,9 +18,11 @@ from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time, time_or_none
 
 FINALIZER: Final = "networking.k8s.io/service-cidr-finalizer"
-_GRACE: Final = 10.0  # a Service may just be getting an address from a deleted range
+_GRACE_SECONDS: Final = 10.0  # a Service may just be getting an address from a deleted range
 _READY: Final = "Kubernetes Service CIDR is ready"
-_HELD: Final = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR"
+_IN_USE_MESSAGE: Final = (
+    "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR"
+)
 
 
 class Range(NamedTuple):
@@ -49,29 +51,29 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     if found.deleted is None:
         if FINALIZER not in (found.finalizers or ()):
-            plan.writes.append(_finalized(found, [FINALIZER], patch_type="strategic"))
-        _say(plan, found, "True", "", _READY, now)
+            plan.writes.append(_set_finalizers(found, [FINALIZER], patch_type="strategic"))
+        _set_ready_condition(plan, found, "True", "", _READY, now)
     elif _is_needed(views, found):
-        _say(plan, found, "False", "Terminating", _HELD, now)
+        _set_ready_condition(plan, found, "False", "Terminating", _IN_USE_MESSAGE, now)
     elif FINALIZER in (found.finalizers or ()):
         since = time_or_none(found.deleted) or now
-        left = _GRACE - (now - since).total_seconds()
+        left = _GRACE_SECONDS - (now - since).total_seconds()
         if left > 0:
             # From now on, nothing more is allocated from it.
-            _say(plan, found, "False", "Terminating", "", now)
+            _set_ready_condition(plan, found, "False", "Terminating", "", now)
             plan.requeue_after = left
             return plan
         kept = [one for one in found.finalizers or () if one != FINALIZER]
-        plan.writes.append(_finalized(found, kept or None, revision=found.revision))
+        plan.writes.append(_set_finalizers(found, kept or None, revision=found.revision))
     return plan
 
 
-def _finalized(found: Range, finalizers: list[str] | None, **more: Any) -> Write:
+def _set_finalizers(found: Range, finalizers: list[str] | None, **more: Any) -> Write:
     body = {"metadata": {"finalizers": finalizers}}
     return Write("patch", SERVICE_CIDRS, "", found.name, body, uid=found.uid, missing_ok=True, **more)
 
 
-def _say(plan: Plan, found: Range, status: str, reason: str, message: str, now: datetime) -> None:
+def _set_ready_condition(plan: Plan, found: Range, status: str, reason: str, message: str, now: datetime) -> None:
     before = condition(found.conditions, "Ready")
     if before is not None and (before["status"], before.get("reason", "")) == (status, reason):
         return

@@ -50,7 +50,7 @@ class Service(NamedTuple):
     ingress: Annotated[list[dict[str, Any]] | None, "status.loadBalancer.ingress"]
 
     @property
-    def ours(self) -> bool:
+    def is_managed(self) -> bool:
         return self.type == "LoadBalancer" and not self.balancer
 
     @property
@@ -102,7 +102,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of a Service."""
     plan = Plan()
     service = views[Service].get(*split(key))
-    if service is None or not service.ours:
+    if service is None or not service.is_managed:
         views.memory.pop(key, None)
         if service is not None and service.type != "LoadBalancer" and service.ingress:
             plan.writes.append(_status(service, []))
@@ -110,7 +110,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     nodes = [n for n in views[Node].all() if n.ready == "True" and _EXCLUDED not in (n.labels or {}) and n.address]
     nodes, why = _usable_nodes(views, service, nodes)
     if service.policy == "Local":
-        here = _with_endpoints(views, service)
+        here = _nodes_with_endpoints(views, service)
         nodes = [node for node in nodes if node.name in here]
     addresses = sorted({node.address for node in nodes if service.address in (None, "", node.address)})
     if why:
@@ -133,25 +133,25 @@ def _usable_nodes(views: Views, service: Service, nodes: list[Node]) -> tuple[li
     if service.address and all(node.address != service.address for node in nodes):
         return [], f"no node has the address {service.address}"
     wanted, held = service.wanted, service.held
-    if rival := min(_rivals(views, service), default=None):
-        return [], _taken(rival[0], f"by Service {rival[1]}")
+    if rival := min(_port_conflicts(views, service), default=None):
+        return [], _conflict_message(rival[0], f"by Service {rival[1]}")
     names = {f"{protocol}/{number}": (protocol, number) for protocol, number in wanted}
     used = [(names[each], node.name) for node in nodes for each in (node.listening or "").split(",") if each in names]
     if not used:
         return nodes, ""
     new, busy = [each for each in used if each[0] not in held], {name for _, name in used}
     port, name = min(new or used)
-    return [] if new else [node for node in nodes if node.name not in busy], _taken(port, f"on node {name}")
+    return [] if new else [node for node in nodes if node.name not in busy], _conflict_message(port, f"on node {name}")
 
 
-def _rivals(views: Views, service: Service) -> Iterator[tuple[Port, str]]:
+def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]]:
     """The wanted ports that belong to other Services, with their names."""
     wanted, held = service.wanted, service.held
     for other in (*views[Service].with_field(*_BALANCERS), *views[Service].with_field("spec.type", "NodePort")):
         if other.uid == service.uid:
             continue
         lost = wanted & other.node_ports
-        if other.ours:
+        if other.is_managed:
             theirs = other.held
             shared = wanted & (other.wanted | theirs)
             lost.update(port for port in shared if _rank(other, port in theirs) < _rank(service, port in held))
@@ -163,11 +163,11 @@ def _rank(service: Service, holds_port: bool) -> tuple[bool, str, str, str]:
     return not holds_port, service.created or "", service.namespace, service.name
 
 
-def _taken(port: Port, where: str) -> str:
+def _conflict_message(port: Port, where: str) -> str:
     return f"port {port[1]}/{port[0]} is taken {where}"
 
 
-def _with_endpoints(views: Views, service: Service) -> set[str]:
+def _nodes_with_endpoints(views: Views, service: Service) -> set[str]:
     """Names of the nodes with a ready endpoint. The others drop external packets."""
     slices = views[Slice].selected({"matchLabels": {_SERVICE: service.name}}, service.namespace)
     endpoints = [each for row in slices for each in row.endpoints or ()]

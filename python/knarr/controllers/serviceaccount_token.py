@@ -23,7 +23,7 @@ from knarr.kits.crypto.pem import key_id_of_secret
 TYPE: Final = "kubernetes.io/service-account-token"
 _NAME: Final = "kubernetes.io/service-account.name"
 _UID: Final = "kubernetes.io/service-account.uid"
-_SECONDS: Final = 1 << 32  # the maximum lifetime of a token: 136 years
+_LIFETIME_SECONDS: Final = 1 << 32  # the maximum lifetime of a token: 136 years
 _RETRY: Final = 5.0  # a refused token is requested again after this many seconds
 
 
@@ -57,19 +57,19 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     questions: list[Question] = []
     for secret in (each for each in secrets if each.deleted is None):
         try:
-            _settle(views, plan, secret)
+            _sync_secret(views, plan, secret)
         except Unanswered as unanswered:
             questions += unanswered.questions
     views.ask(*dict.fromkeys(questions))  # together, because each round of requests repeats the reconcile
     there = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in there}
     # remembered until the list is seen without it, because the write may fail
-    listed = {name: owner for name, owner in gone.items() if _forget(views, plan, (namespace, owner), name)}
+    listed = {name: owner for name, owner in gone.items() if _unlist_secret(views, plan, (namespace, owner), name)}
     views.memory[key] = there | listed
     return plan
 
 
-def _forget(views: Views, plan: Plan, owner: tuple[str, str], secret: str) -> bool:
+def _unlist_secret(views: Views, plan: Plan, owner: tuple[str, str], secret: str) -> bool:
     """Take a deleted Secret off the list of its ServiceAccount; whether it was there."""
     account = views[ServiceAccount].get(*owner)
     listed = account.secrets if account is not None else None
@@ -82,7 +82,7 @@ def _forget(views: Views, plan: Plan, owner: tuple[str, str], secret: str) -> bo
     return True
 
 
-def _settle(views: Views, plan: Plan, secret: Secret) -> None:
+def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
     where = (SECRETS, secret.namespace, secret.name)
     account = views[ServiceAccount].get(secret.namespace, secret.account or "")
     uid = account.uid if account is not None else ""
@@ -96,29 +96,29 @@ def _settle(views: Views, plan: Plan, secret: Secret) -> None:
         plan.writes.append(Write("delete", *where, uid=secret.uid, revision=secret.revision, missing_ok=True))
         return
     ca = views.settings.get("root_ca")
-    data = {} if secret.place else {"namespace": _encoded(secret.namespace)}
-    if ca and secret.ca != _encoded(ca):
-        data["ca.crt"] = _encoded(ca)
+    data = {} if secret.place else {"namespace": _base64(secret.namespace)}
+    if ca and secret.ca != _base64(ca):
+        data["ca.crt"] = _base64(ca)
     if not secret.token or key_id_of_secret(secret.token) in views.settings.get("old_token_keys", ()):
-        (answer,) = views.ask(_token(secret))
+        (answer,) = views.ask(_token_request(secret))
         if isinstance(answer, ApiError):
             plan.requeue_after = _RETRY
             return
-        data["token"] = _encoded(answer["status"]["token"])
+        data["token"] = _base64(answer["status"]["token"])
     if data:
         body = {"metadata": {"annotations": {_NAME: secret.account, _UID: uid}}, "data": data}
         plan.writes.append(Write("patch", *where, body, uid=secret.uid, revision=secret.revision, missing_ok=True))
 
 
-def _token(secret: Secret) -> Question:
+def _token_request(secret: Secret) -> Question:
     """A token that is valid as long as the Secret exists."""
     bound = {"apiVersion": "v1", "kind": "Secret", "name": secret.name, "uid": secret.uid}
-    spec = {"expirationSeconds": _SECONDS, "boundObjectRef": bound}
+    spec = {"expirationSeconds": _LIFETIME_SECONDS, "boundObjectRef": bound}
     body = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": spec}
     return Question(SERVICE_ACCOUNTS.path(secret.namespace, secret.account or "", "token"), json.dumps(body))
 
 
-def _encoded(text: str) -> str:
+def _base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 

@@ -20,9 +20,9 @@ from typing import Any, Final, Literal
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.controllers import _revisions
-from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._ownership import adoptable, in_same_namespace
 from knarr.controllers._pods import available_in, burst
-from knarr.controllers._revisions import Newest
+from knarr.controllers._revisions import LatestRevision
 from knarr.controllers._statefulset import claims
 from knarr.controllers._statefulset.claims import Claim
 from knarr.controllers._statefulset.pods import (
@@ -30,9 +30,9 @@ from knarr.controllers._statefulset.pods import (
     Pod,
     StatefulSet,
     has_identity,
-    identity,
-    make,
+    identity_labels,
     members,
+    new_pod,
     ordinal_of,
 )
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes, paths_of
@@ -69,7 +69,7 @@ class _Work:
         pod = member.pod
         return pod is None or pod.deleted is not None or pod.phase != "Running" or self.wait(pod) != 0.0
 
-    def look_again(self, seconds: float) -> None:
+    def requeue(self, seconds: float) -> None:
         earlier = self.plan.requeue_after
         self.plan.requeue_after = seconds if earlier is None else min(earlier, seconds)
 
@@ -111,15 +111,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     found = views[StatefulSet].get(*split(key))
     if found is None:
         return plan
-    if (warning := claims.beyond_limits(found)) is not None:
+    if (warning := claims.limit_warning(found)) is not None:
         return Plan(events=[warning])
     work = _Work(views, plan, found, now)
-    pods = _claim(work)
+    pods = _claim_pods(work)
     if found.deleted is not None:
         status = found.status or {}
         current, update = status.get("currentRevision") or "", status.get("updateRevision") or ""
         work.kept, work.beyond = members(found, pods, current, update)
-        _write_status(work, current, Newest(update, "", int(status.get("collisionCount") or 0)))
+        _write_status(work, current, LatestRevision(update, "", int(status.get("collisionCount") or 0)))
         return plan
     revisions = _revisions.history(views, plan, STATEFUL_SETS, found)
     newest = _revisions.newest(views, plan, STATEFUL_SETS, found, revisions, _HASH)
@@ -129,22 +129,22 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         current = newest.name
     work.kept, work.beyond = members(found, pods, current, newest.name)
     work.room = min(burst(work.templates[name], claims.bytes_per_pod(found)) for name in {current, newest.name})
-    _protect(work)
-    if _keep(work) and _shrink(work):
-        _roll(work, newest.name)
+    _protect_claims(work)
+    if _ensure_pods(work) and _scale_down(work):
+        _rolling_update(work, newest.name)
     plan.writes += (write for writes in work.owners.values() for write in writes)
     _write_status(work, current, newest)
     live = {current, newest.name, *(member.template for member in (*work.kept, *work.beyond))}
-    plan.writes += _revisions.forget(found, [row for row in revisions if row.name not in live], (), _FIRST)
+    plan.writes += _revisions.prune_history(found, [row for row in revisions if row.name not in live], (), _FIRST)
     return plan
 
 
-def _claim(work: _Work) -> list[Pod]:
+def _claim_pods(work: _Work) -> list[Pod]:
     """The set's pods: those with its labels and a matching name. Others are released."""
     found, lens = work.found, work.views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
-    for pod in beside(found, lens.controlled_by(found.uid)):
+    for pod in in_same_namespace(found, lens.controlled_by(found.uid)):
         if pod.uid not in strays and ordinal_of(found, pod.name) is not None:
             pods.append(pod)
         elif found.deleted is None:
@@ -158,19 +158,19 @@ def _claim(work: _Work) -> list[Pod]:
     return pods
 
 
-def _protect(work: _Work) -> None:
+def _protect_claims(work: _Work) -> None:
     """Claims that are to be retained lose their owners at once, whichever pod an ordered set is waiting for."""
     views, found = work.views, work.found
     if not found.claims:
         return
     for member in claims.wrongly_owned(views, found):
-        work.owners[member.name] = claims.protect(views, found, member, True, _FIRST)
+        work.owners[member.name] = claims.remove_stale_owners(views, found, member, True, _FIRST)
     for beyond, some in ((False, work.kept), (True, work.beyond)):
         for member in some:
-            work.owners[member.name] = claims.protect(views, found, member, beyond, _FIRST)
+            work.owners[member.name] = claims.remove_stale_owners(views, found, member, beyond, _FIRST)
 
 
-def _keep(work: _Work) -> bool:
+def _ensure_pods(work: _Work) -> bool:
     """Create or update the wanted pods; False: an ordered set waits for one of them, or some are left for later."""
     found = work.found
     missing: list[Member] = []
@@ -178,13 +178,13 @@ def _keep(work: _Work) -> bool:
         pod = member.pod
         if pod is None:
             if _may_create(work, member):
-                _retain(work, member, beyond=False)
+                _apply_retention(work, member, beyond=False)
                 missing.append(member)
         elif pod.ended:
             if pod.deleted is None:
                 work.delete(member)
         else:
-            _mend(work, member, pod)
+            _repair_pod(work, member, pod)
             if not found.ordered or not work.unavailable(member):
                 continue
             work.plan.report.append(f"waiting for {member.name} to be available")
@@ -196,7 +196,7 @@ def _keep(work: _Work) -> bool:
 
 
 def _may_create(work: _Work, member: Member) -> bool:
-    claim = claims.leaving(work.views, work.found, member)
+    claim = claims.find_terminating(work.views, work.found, member)
     if claim is None:
         return True
     if claim.deleted:
@@ -204,30 +204,30 @@ def _may_create(work: _Work, member: Member) -> bool:
     work.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
     # A claim without the set's labels wakes nobody. The pause doubles, which also limits the events.
     waited = (work.now - (time_or_none(claim.deleted) or work.now)).total_seconds()
-    work.look_again(min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
+    work.requeue(min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
     return False
 
 
-def _mend(work: _Work, member: Member, pod: Pod) -> None:
+def _repair_pod(work: _Work, member: Member, pod: Pod) -> None:
     """Repairs of a wanted pod: its claims, their owners, the labels with its ordinal."""
-    if pod.phase == "Pending" and work.room and (new := claims.missing(work.views, work.found, member, _FIRST)):
+    if pod.phase == "Pending" and work.room and (new := claims.create_missing(work.views, work.found, member, _FIRST)):
         work.plan.writes += new
         work.room -= 1
         if not work.room:  # a claim without the set's labels wakes nobody
-            work.look_again(_CLAIM_PAUSE_MIN)
-    _retain(work, member, beyond=False)
+            work.requeue(_CLAIM_PAUSE_MIN)
+    _apply_retention(work, member, beyond=False)
     if not has_identity(pod):
-        work.write("patch", member, _FIRST, {"metadata": {"labels": identity(member)}})
+        work.write("patch", member, _FIRST, {"metadata": {"labels": identity_labels(member)}})
 
 
-def _retain(work: _Work, member: Member, *, beyond: bool) -> None:
+def _apply_retention(work: _Work, member: Member, *, beyond: bool) -> None:
     """Applies the retention policy to a member's claims. A conflict is not reported again while the pod runs."""
     views, found = work.views, work.found
     if not found.claims:
         return
-    writes = work.owners[member.name] = claims.retain(views, found, member, beyond, _FIRST)
+    writes = work.owners[member.name] = claims.apply_retention(views, found, member, beyond, _FIRST)
     if writes:
-        claims.confirm(views, found)
+        claims.confirm_unchanged(views, found)
     if writes or member.pod is None or member.pod.phase == "Pending":
         work.plan.events += claims.conflicts(views, found, member)
 
@@ -238,32 +238,32 @@ def _create(work: _Work, missing: Sequence[Member]) -> None:
     views, found = work.views, work.found
 
     def obstacles(member: Member) -> tuple[bool, bool]:
-        return views[Pod].get(found.namespace, member.name) is not None, not claims.complete(views, found, member)
+        return views[Pod].get(found.namespace, member.name) is not None, not claims.all_exist(views, found, member)
 
     chosen = sorted(missing, key=obstacles)[: work.room]
     batches = zip(slow_start(len(chosen)), chosen, strict=True)
     for _, pairs in groupby(batches, key=lambda pair: pair[0]):
         batch = [member for _, member in pairs]
-        if new := [write for member in batch for write in claims.missing(views, found, member, work.group)]:
+        if new := [write for member in batch for write in claims.create_missing(views, found, member, work.group)]:
             work.plan.writes += new
             work.group += 1
         for member in batch:
-            work.write("create", member, work.group, make(found, member, work.templates[member.template]))
+            work.write("create", member, work.group, new_pod(found, member, work.templates[member.template]))
         work.group += 1
 
 
-def _shrink(work: _Work) -> bool:
+def _scale_down(work: _Work) -> bool:
     """Delete pods beyond the last ordinal; False: an ordered set waits for one of them."""
     found = work.found
     for member in work.beyond:
-        _retain(work, member, beyond=True)
+        _apply_retention(work, member, beyond=True)
     # An ordered set deletes no pod while another one is unavailable, unless it is that one.
     unavailable = next((one for one in (*work.kept, *reversed(work.beyond)) if work.unavailable(one)), None)
     for member in work.beyond:
         leaves = member.pod is not None and member.pod.deleted is not None
         if not leaves and (not found.ordered or not work.unavailable(member) or member is unavailable):
             if claims.deleted_with_pods(found):
-                claims.confirm(work.views, found)
+                claims.confirm_unchanged(work.views, found)
             work.delete(member)
         elif found.ordered:
             work.plan.report.append(f"waiting for {member.name}")
@@ -272,7 +272,7 @@ def _shrink(work: _Work) -> bool:
     return True
 
 
-def _roll(work: _Work, update: str) -> None:
+def _rolling_update(work: _Work, update: str) -> None:
     """Delete the last pod with an old template; the next reconcile creates it again."""
     found = work.found
     if not found.rolling or len(work.kept) < found.replicas:
@@ -290,14 +290,14 @@ def _roll(work: _Work, update: str) -> None:
             return
 
 
-def _write_status(work: _Work, current: str, newest: Newest) -> None:
+def _write_status(work: _Work, current: str, newest: LatestRevision) -> None:
     """Plan the status write. current: the revision before the running update, if there is one."""
     found, before = work.found, work.found.status or {}
     pods = [(member, member.pod) for member in (*work.kept, *work.beyond) if member.pod is not None]
     ready = [pod for _, pod in pods if pod.phase == "Running" and pod.ready == "True"]
     waits = [work.wait(pod) for pod in ready]
     if later := [wait for wait in waits if wait]:
-        work.look_again(min(later) + 0.01)
+        work.requeue(min(later) + 0.01)
     # Without a partition, currentReplicas decides the next pod's template, so it must fall before the old pod goes.
     staying = [member.template for member, pod in pods if pod.deleted is None and member is not work.replaced]
     status: Object = {

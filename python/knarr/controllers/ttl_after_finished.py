@@ -14,7 +14,7 @@ from knarr.controllers.runtime.wakes import Itself
 from knarr.kits.text.timestamps import time_or_none
 
 
-class Finished(NamedTuple):
+class FinishedJob(NamedTuple):
     namespace: str
     name: str
     uid: str
@@ -30,7 +30,7 @@ class Finished(NamedTuple):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `namespace/name` of a Job."""
     plan = Plan()
-    job = views[Finished].get(*split(key))
+    job = views[FinishedJob].get(*split(key))
     if job is None or job.deleted is not None or job.keep is None:
         return plan
     ends = [time for is_so, time in ((job.complete, job.completed), (job.failed, job.failed_at)) if is_so == "True"]
@@ -60,7 +60,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 CONTROLLER = Controller(
     name="ttl-after-finished",
     account="ttl-after-finished-controller",
-    watches=(Watch(JOBS, Finished, (Itself(),)),),
+    watches=(Watch(JOBS, FinishedJob, (Itself(),)),),
     writes=(Writes(JOBS, ("delete",)),),
     reconcile=reconcile,
 )

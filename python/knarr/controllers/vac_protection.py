@@ -14,15 +14,15 @@ from knarr.controllers.runtime.plan import Plan
 from knarr.controllers.runtime.wakes import Every, Itself
 
 FINALIZER: Final = "kubernetes.io/vac-protection"
-_NAMED: Final = "spec.volumeAttributesClassName"
-_OF_CLAIMS: Final = (
-    _NAMED,
+_CLASS_FIELD: Final = "spec.volumeAttributesClassName"
+_CLAIM_FIELDS: Final = (
+    _CLASS_FIELD,
     "status.currentVolumeAttributesClassName",
     "status.modifyVolumeStatus.targetVolumeAttributesClassName",
 )
 
 
-class Class(NamedTuple):
+class AttributesClass(NamedTuple):
     namespace: str
     name: str
     uid: str
@@ -51,7 +51,7 @@ class Volume(NamedTuple):
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """The key is the `/name` of a class."""
-    found = views[Class].get(*split(key))
+    found = views[AttributesClass].get(*split(key))
     if found is None:
         return Plan()
     if is_held(found, FINALIZER) and not _is_used(views, found.name):
@@ -60,17 +60,17 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _is_used(views: Views, name: str) -> bool:
-    by_claim = any(name in views[Claim].field_values(path) for path in _OF_CLAIMS)
-    return by_claim or name in views[Volume].field_values(_NAMED)
+    by_claim = any(name in views[Claim].field_values(path) for path in _CLAIM_FIELDS)
+    return by_claim or name in views[Volume].field_values(_CLASS_FIELD)
 
 
 CONTROLLER = Controller(
     name="volumeattributesclass-protection",
     account="volumeattributesclass-protection-controller",
     watches=(
-        Watch(VOLUME_ATTRIBUTES_CLASSES, Class, (Itself(),)),
-        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Every(Class),), indexes=_OF_CLAIMS),
-        Watch(PERSISTENT_VOLUMES, Volume, (Every(Class),), indexes=(_NAMED,)),
+        Watch(VOLUME_ATTRIBUTES_CLASSES, AttributesClass, (Itself(),)),
+        Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (Every(AttributesClass),), indexes=_CLAIM_FIELDS),
+        Watch(PERSISTENT_VOLUMES, Volume, (Every(AttributesClass),), indexes=(_CLASS_FIELD,)),
     ),
     writes=(Writes(VOLUME_ATTRIBUTES_CLASSES, ("patch",), fields=("metadata.finalizers",)),),
     reconcile=reconcile,

@@ -13,7 +13,7 @@ from knarr.client.protocol import Object
 from knarr.dashboard import logs, objects
 from knarr.dashboard.kinds import Kinds, path_segment
 from knarr.dashboard.overview import Overview
-from knarr.dashboard.sources import Polled, Sources
+from knarr.dashboard.sources import PollingSource, Sources
 from knarr.dashboard.tables import Ordering, Table
 from knarr.diagnosis import diagnose, diagnose_all
 from knarr.logs.query import LogQuery
@@ -90,7 +90,9 @@ class Api:
             report = (await diagnose_all(self._http, namespace)).to_dict()
             return report | {"findings": report["findings"][:_FINDINGS_MAX]}
 
-        return (await self._sources.get(("problems", namespace), lambda: Polled(fetch, _DIAGNOSIS_SECONDS))).to_json()
+        return (
+            await self._sources.get(("problems", namespace), lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS))
+        ).to_json()
 
     async def _why(self, query: Query) -> Object:
         kind, namespace, name = await self._subject(query)
@@ -99,7 +101,9 @@ class Api:
             return (await diagnose(self._http, kind.resource, name, namespace)).to_dict()
 
         key = "why", kind.resource, namespace, name
-        return (await self._sources.get(key, lambda: Polled(fetch, _DIAGNOSIS_SECONDS), idle_seconds=10)).to_json()
+        return (
+            await self._sources.get(key, lambda: PollingSource(fetch, _DIAGNOSIS_SECONDS), idle_seconds=10)
+        ).to_json()
 
     async def _table(self, query: Query) -> Object:
         offset, count = _number(query, "offset", 0), min(_number(query, "count", ROWS_MAX), ROWS_MAX)

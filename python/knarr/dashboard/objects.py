@@ -21,7 +21,7 @@ def is_secret(resource: Resource) -> bool:
     return resource.group_resource == "secrets"
 
 
-def redacted(secret: Object) -> Object:
+def redact(secret: Object) -> Object:
     """Hide a Secret's values and annotations. kubectl and other tools copy the applied object into an annotation."""
 
     def hide(holder: Object, field: str) -> Object:
@@ -33,7 +33,7 @@ def redacted(secret: Object) -> Object:
 def details(resource: Resource, item: Object, reveal: bool) -> Object:
     """reveal: include the values of a Secret."""
     if is_secret(resource) and not reveal:
-        item = redacted(item)
+        item = redact(item)
     metadata = {key: value for key, value in item["metadata"].items() if key != "managedFields"}
     status = item.get("status")
     conditions = status.get("conditions") if isinstance(status, dict) else None

@@ -13,9 +13,9 @@ from knarr._core import View, WatchStatus
 from knarr.client.errors import Forbidden, NotFound, of_status
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
-from knarr.client.resources import ENDPOINT_SLICES, NODE_S, NODES, PODS
+from knarr.client.resources import ENDPOINT_SLICES, NODE_METRICS, NODES, PODS
 from knarr.dashboard.mirror import Mirror
-from knarr.dashboard.sources import Polled, Throttled, error_json
+from knarr.dashboard.sources import PollingSource, ThrottledCache, error_json
 from knarr.kits.text.quantity import quantity
 
 _MASTERS_SECONDS: Final = 2.0
@@ -120,10 +120,10 @@ class Overview:
         self._http = http
         self._nodes, self._pods = _Projection(_NODE_FIELDS), _Projection(_POD_FIELDS)
         self._node_mirror, self._pod_mirror = Mirror(http, NODES, self._nodes), Mirror(http, PODS, self._pods)
-        self._masters = Polled(lambda: masters(http), _MASTERS_SECONDS, cheap=True)
-        self._usage = Polled(self._read_usage, _USAGE_SECONDS)
+        self._masters = PollingSource(lambda: masters(http), _MASTERS_SECONDS, cheap=True)
+        self._usage = PollingSource(self._read_usage, _USAGE_SECONDS)
         self._samples: deque[tuple[int, float, float]] = deque(maxlen=_SAMPLES_MAX)
-        self._summary: Throttled[Object] = Throttled()
+        self._summary: ThrottledCache[Object] = ThrottledCache()
         self.ready = self._node_mirror.ready
 
     async def run(self) -> None:
@@ -136,7 +136,7 @@ class Overview:
             tasks.create_task(self._usage.run())
 
     async def _read_usage(self) -> Usage:
-        items = (await self._http.list(NODE_S))["items"]
+        items = (await self._http.list(NODE_METRICS))["items"]
         usage = {
             each["metadata"]["name"]: (_amount(each["usage"], "cpu"), _amount(each["usage"], "memory"))
             for each in items

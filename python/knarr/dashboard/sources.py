@@ -47,12 +47,12 @@ def as_api_error(error: BaseException, previous: ApiError | None = None) -> ApiE
         raise error
     message = f"knarr dashboard failed: {describe_error(error)}"
     if previous is None or previous.message != message:
-        _log.error(message, exc_info=error)
+        _log.error("knarr dashboard failed", extra={"error": describe_error(error)}, exc_info=error)
     return ApiError(500, "InternalError", message)
 
 
 @dataclass
-class _Running:
+class _ActiveSource:
     source: Source
     task: asyncio.Task[None]
     expiry: asyncio.TimerHandle
@@ -62,14 +62,14 @@ class Sources:
     """Starts a source at its first use. Stops it when it has been idle, or is the least recently used of too many."""
 
     def __init__(self) -> None:
-        self._running: dict[Hashable, _Running] = {}
+        self._running: dict[Hashable, _ActiveSource] = {}
         self._tasks = TaskSet("dashboard")
 
     async def get(self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
         expiry = asyncio.get_running_loop().call_later(idle_seconds, self._stop, key)
         if (running := self._running.pop(key, None)) is None:
             source = create()
-            running = _Running(source, self._tasks.supervise(str(key), source.run), expiry)
+            running = _ActiveSource(source, self._tasks.supervise(str(key), source.run), expiry)
         else:
             running.expiry.cancel()
             running.expiry = expiry
@@ -92,7 +92,7 @@ class Sources:
         await self._tasks.close()
 
 
-class Polled(Generic[T]):
+class PollingSource(Generic[T]):
     """The latest result of a request that is repeated every `seconds`, or less often if it is slow.
     cheap: a slow response does not mean that the server has much work with it."""
 
@@ -117,7 +117,7 @@ class Polled(Generic[T]):
         return {"value": self.value, "error": error_json(self.error)}
 
 
-class Throttled(Generic[T]):
+class ThrottledCache(Generic[T]):
     """Caches a value for a time in proportion to its cost, so that a small cluster always gets a current one."""
 
     def __init__(self) -> None:

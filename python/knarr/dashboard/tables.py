@@ -16,7 +16,7 @@ from knarr.client.errors import of_status
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.dashboard.mirror import Mirror
-from knarr.dashboard.sources import Throttled
+from knarr.dashboard.sources import ThrottledCache
 from knarr.kits.text.quantity import quantity
 
 _TABLE: Final = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
@@ -57,7 +57,7 @@ class Rows:
         self._rows: dict[Key, Row] = {}
         self._unseen: set[Key] = set()
         self._rest = b""
-        self._order: Throttled[list[Key]] = Throttled()
+        self._order: ThrottledCache[list[Key]] = ThrottledCache()
 
     def __len__(self) -> int:
         return len(self._rows)
@@ -113,7 +113,7 @@ class Rows:
             self._rows[key] = Row(sys.intern(metadata.get("creationTimestamp") or ""), cells, text)
 
     def window(self, ordering: Ordering, offset: int, count: int) -> Object:
-        keys = self._order.get((ordering, self.version), lambda: self._ordered(ordering))
+        keys = self._order.get((ordering, self.version), lambda: self._sorted_keys(ordering))
         found = ((key, self._rows.get(key)) for key in keys[offset : offset + count])
         return {
             "columns": [{"name": each["name"], "wide": bool(each.get("priority"))} for each in self.columns],
@@ -127,7 +127,7 @@ class Rows:
             ],
         }
 
-    def _ordered(self, ordering: Ordering) -> list[Key]:
+    def _sorted_keys(self, ordering: Ordering) -> list[Key]:
         rows = self._rows
         keys = list(rows)
         for word in map(str.lower, ordering.words):
@@ -139,7 +139,7 @@ class Rows:
             keys.sort(key=lambda key: rows[key].created, reverse=True)
         elif index is not None:
             is_duration = self.columns[index].get("type") == "date" or ordering.sort in _DURATION_COLUMNS
-            rank = _duration_rank if is_duration else _rank
+            rank = _duration_sort_key if is_duration else _sort_key
             keys.sort(key=lambda key: rank("".join(rows[key].cells[index : index + 1])))
         return keys[::-1] if ordering.descending else keys
 
@@ -150,7 +150,7 @@ def _cell(value: object) -> str:
 
 
 @lru_cache(maxsize=4096)
-def _rank(cell: str) -> tuple[float, str]:
+def _sort_key(cell: str) -> tuple[float, str]:
     """Cells that begin with a number or quantity sort first, by value. The rest sort naturally: `node-2`, `node-10`."""
     padded = _DIGITS.sub(lambda digits: digits[0].zfill(12), cell.lower())
     try:
@@ -160,7 +160,7 @@ def _rank(cell: str) -> tuple[float, str]:
 
 
 @lru_cache(maxsize=4096)
-def _duration_rank(cell: str) -> tuple[float, str]:
+def _duration_sort_key(cell: str) -> tuple[float, str]:
     parts = _DURATION.findall(cell.partition(" ")[0])
     return sum(int(number) * _UNIT_SECONDS[unit] for number, unit in parts) if parts else float("inf"), cell
 

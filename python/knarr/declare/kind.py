@@ -13,7 +13,7 @@ from knarr.declare.columns import AGE, NAME, Column
 from knarr.declare.json import Node, Nodes
 from knarr.declare.plugins import Plugin
 
-#: What becomes of an owner's dependents when its deletion does not say.
+#: The default propagation policy for deleting an owner.
 Dependents = Literal["delete", "orphan", "none"]
 
 _NO_SETTINGS: Mapping[str, Any] = MappingProxyType({})
@@ -156,14 +156,14 @@ class Custom:
     webhook: Mapping[str, Any] | None = None
 
 
-def _naming(value: Any, kind: str) -> Any:
+def _substitute_kind(value: Any, kind: str) -> Any:
     """The same JSON, with `{kind}` in its texts replaced by the kind's name."""
     if isinstance(value, str):
         return value.replace("{kind}", kind)
     if isinstance(value, (list, tuple)):
-        return [_naming(inner, kind) for inner in value]
+        return [_substitute_kind(inner, kind) for inner in value]
     if isinstance(value, (dict, Mapping)):  # the check for a dict is much faster
-        return {key: _naming(inner, kind) for key, inner in value.items()}
+        return {key: _substitute_kind(inner, kind) for key, inner in value.items()}
     return value
 
 
@@ -325,7 +325,7 @@ class Kind:
             out["listKind"] = self.list_kind
         if self.deprecation:
             out["deprecation"] = self.deprecation
-        named: dict[str, Any] = _naming(out, self.kind)
+        named: dict[str, Any] = _substitute_kind(out, self.kind)
         if self.custom:
             own = self.custom
             named["custom"] = {"schema": own.schema, "stored": own.stored, "served": own.served}

@@ -12,7 +12,7 @@ from knarr.client.resources import API_SERVICES
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.objects import at, condition, conditions_of, explanation, ref_of, title
 from knarr.diagnosis.reader import MISSING
-from knarr.diagnosis.wording import counted
+from knarr.diagnosis.wording import format_count
 
 #: The API group that serves a metric, by the reason of the failure to get it.
 _METRICS_APIS: Final = {
@@ -36,7 +36,7 @@ async def check_autoscaler(inquiry: Inquiry, item: Object) -> Verdict:
         return Verdict("it is inactive while its target has 0 replicas", conclusive=False)
     if active.get("status") == "False":
         return Verdict("it cannot compute the number of replicas", await _no_metrics(inquiry, item, active))
-    summary = f"it wants {counted(at(item, 'status', 'desiredReplicas') or 0, 'replica')}"
+    summary = f"it wants {format_count(at(item, 'status', 'desiredReplicas') or 0, 'replica')}"
     if condition(item, "ScalingLimited", "True").get("reason") == "TooManyReplicas":
         text = f"{title(item)} needs more replicas than its maximum of {item['spec']['maxReplicas']}"
         return Verdict(summary, [inquiry.cause("warning", "AtMaximum", text, where, hint="raise maxReplicas")])

@@ -20,7 +20,7 @@ from knarr.diagnosis.objects import at, explanation, name_of, namespace_of
 from knarr.diagnosis.pod_index import RECENT_SECONDS, has_restarted_recently
 from knarr.diagnosis.reader import MISSING, Event
 from knarr.diagnosis.report import Severity
-from knarr.diagnosis.wording import command, counted
+from knarr.diagnosis.wording import command, format_count
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 
@@ -86,26 +86,26 @@ async def check_container(container: Container) -> list[Cause]:
     state, last = container.status.get("state") or {}, at(container.status, "lastState", "terminated")
     if (ended := state.get("terminated")) is not None:
         must_run = not container.is_init and container.pod["spec"].get("restartPolicy") == "Always"
-        return [await _ended(container, ended, "error")] if ended["exitCode"] or must_run else []
+        return [await _termination_cause(container, ended, "error")] if ended["exitCode"] or must_run else []
     if "running" in state:
-        return await _running(container, state["running"], last)
+        return await _running_causes(container, state["running"], last)
     waiting = state.get("waiting") or {}
     reason, message = waiting.get("reason") or "", waiting.get("message") or ""
     if reason == "CrashLoopBackOff" and last:
-        return [await _ended(container, last, "error")]
+        return [await _termination_cause(container, last, "error")]
     if reason in _STARTING_REASONS:
         return []
     if reason in (*_IMAGE_REASONS, "InvalidImageName", "ErrImageNeverPull"):
-        return [await _image(container, reason, message)]
+        return [await _image_cause(container, reason, message)]
     if reason == "CreateContainerConfigError":
-        needed = references.of_environment(container.pod, container.spec)
-        if causes := await references.broken(container.inquiry, container.pod, needed, [message]):
+        needed = references.environment_references(container.pod, container.spec)
+        if causes := await references.reference_causes(container.inquiry, container.pod, needed, [message]):
             return causes
         if references.is_about_a_reference(message):
             text = f"{container} waits for the node to try again"
             return [await container.cause("progressing", "Retrying", text, f"this is no longer so: {message}")]
     if reason == "RunContainerError" and last and last.get("reason") == "StartError":
-        return [await _ended(container, last, "error")]
+        return [await _termination_cause(container, last, "error")]
     hint = "correct what the node reports"
     if "runAsNonRoot" in message:
         hint = "set securityContext.runAsUser to a number other than 0, or give the image such a user"
@@ -113,7 +113,7 @@ async def check_container(container: Container) -> list[Cause]:
     return [await container.cause("error", "CannotStart", f"{container} cannot start", evidence, hint=hint)]
 
 
-async def _image(container: Container, reason: str, message: str) -> Cause:
+async def _image_cause(container: Container, reason: str, message: str) -> Cause:
     image, pod, reader = container.spec["image"], container.pod, container.inquiry.reader
     if reason == "InvalidImageName":
         text, hint = f"{image} is not a valid name of an image", "correct it; a repository's name is in lower case"
@@ -141,7 +141,7 @@ async def _image(container: Container, reason: str, message: str) -> Cause:
     return cause
 
 
-async def _ended(container: Container, ended: Object, severity: Severity) -> Cause:
+async def _termination_cause(container: Container, ended: Object, severity: Severity) -> Cause:
     """Explain why a container ended. `ended` is its latest `terminated` state."""
     inquiry, code, reason = container.inquiry, ended["exitCode"], ended.get("reason")
     previous = "terminated" not in container.status["state"]
@@ -150,7 +150,7 @@ async def _ended(container: Container, ended: Object, severity: Severity) -> Cau
     history += f"ended {inquiry.ago(finished)}" if finished else "has ended"
     history += f" after running for {duration(finished - started)}" if 0 < started <= finished else ""
     if restarts := container.status.get("restartCount"):
-        history += f", and has had {counted(restarts, 'restart')}"
+        history += f", and has had {format_count(restarts, 'restart')}"
     if reason in ("StartError", "ContainerCannotRun"):
         hint = "correct what the runtime reports"
         if re.search(r"exec: .*(not found|no such file|permission denied)", ended.get("message") or ""):
@@ -231,14 +231,14 @@ def _fatal_probe(container: Container, killing: Event, events: list[Event]) -> s
     return ""
 
 
-async def _running(container: Container, running: Object, last: Object | None) -> list[Cause]:
+async def _running_causes(container: Container, running: Object, last: Object | None) -> list[Cause]:
     inquiry, status, since = container.inquiry, container.status, running.get("startedAt")
     works = status.get("ready") and not container.is_init
     if last and has_restarted_recently(status, inquiry.now) and (last["exitCode"] or not container.is_init):
         brief = seconds_or_zero(last.get("finishedAt")) - seconds_or_zero(last.get("startedAt")) < RECENT_SECONDS
         if brief and status["restartCount"] >= _CRASH_LOOP_RESTARTS:
-            return [await _ended(container, last, "error")]
-        causes = [await _ended(container, last, "warning")]
+            return [await _termination_cause(container, last, "error")]
+        causes = [await _termination_cause(container, last, "warning")]
     else:
         causes = []
     if works:

@@ -19,14 +19,14 @@ from knarr.client.resources import (
 )
 from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import conditions_of, explanation, is_outdated, namespace_of, ref_of, title, uid_of
-from knarr.diagnosis.wording import listed
+from knarr.diagnosis.wording import format_names
 from knarr.diagnosis.workloads import controller_uid
 
 #: Whether True is good or bad cannot be known for other types.
 _SUMMARIES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
-_GOOD: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
-_BAD: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
-_OWNED: Final = (
+_HEALTHY_CONDITIONS: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
+_UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
+_OWNED_RESOURCES: Final = (
     DEPLOYMENTS,
     STATEFUL_SETS,
     DAEMON_SETS,
@@ -48,13 +48,15 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
     for each in conditions_of(item):
         type_, status = each["type"], str(each["status"]).capitalize()
         text, details = f"{title(item)} reports {type_}={status}", explanation(each)
-        if is_outdated(item, each) and type_ in (*_GOOD, *_BAD):
+        if is_outdated(item, each) and type_ in (*_HEALTHY_CONDITIONS, *_UNHEALTHY_CONDITIONS):
             text, hint = f"the last change of {title(item)} is not processed yet", "if this lasts, check its operator"
             evidence = f"for an earlier version, it reported {type_}={status}{f' ({details})' if details else ''}"
             causes.append(inquiry.cause("progressing", "NotObserved", text, where, evidence, hint=hint))
-        elif (type_ in _GOOD and status == "False") or (type_ in _BAD and status == "True"):
+        elif (type_ in _HEALTHY_CONDITIONS and status == "False") or (
+            type_ in _UNHEALTHY_CONDITIONS and status == "True"
+        ):
             causes.append(inquiry.cause("error", "Condition", text, where, details, hint="see its controller's log"))
-        elif type_ in _GOOD and status != "True":
+        elif type_ in _HEALTHY_CONDITIONS and status != "True":
             severity = inquiry.waiting(each.get("lastTransitionTime"), START_SECONDS)
             causes.append(inquiry.cause(severity, "Condition", text, where, details))
         elif type_ in _SUMMARIES:
@@ -62,11 +64,10 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
     if causes:
         summary = "its conditions show trouble"
     elif good:
-        summary = f"it reports {listed(good)}"
+        summary = f"it reports {format_names(good)}"
     elif conditions_of(item):
-        summary = (
-            f"none of its conditions is known to mean health: {listed(each['type'] for each in conditions_of(item))}"
-        )
+        types = format_names(each["type"] for each in conditions_of(item))
+        summary = f"none of its conditions is known to mean health: {types}"
     else:
         summary = "it exists, but has no conditions to judge it by"
     if where.namespace and is_custom(where.api_version.rpartition("/")[0]):
@@ -78,7 +79,7 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
 
 async def _owned_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
     namespace, uid, causes = namespace_of(item), uid_of(item), []
-    for resource in _OWNED:
+    for resource in _OWNED_RESOURCES:
         causes += await inquiry.causes_of(await inquiry.reader.grouped(resource, namespace, controller_uid, uid) or ())
     index = await inquiry.reader.all_pods(namespace)
     return causes + await inquiry.causes_of_pods(index.by_owner.get(uid, ()) if index else ())

@@ -12,7 +12,7 @@ from knarr.client.protocol import Object
 from knarr.client.resources import API_SERVICES, PODS
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.objects import at, condition, name_of, namespace_of, ref_of, title
-from knarr.diagnosis.wording import command, listed
+from knarr.diagnosis.wording import command, format_names
 
 #: What the finalizers of Kubernetes' own controllers wait for. Removing one by hand loses data or leaks resources.
 _BUILT_IN: Final = {
@@ -37,11 +37,11 @@ _NAMESPACE_FAILURES: Final = (
 
 
 async def check_deleted(inquiry: Inquiry, item: Object) -> Verdict:
-    causes = await finalizers(inquiry, item)
+    causes = await finalizer_causes(inquiry, item)
     return Verdict("it is being deleted", causes, conclusive=False)
 
 
-async def finalizers(inquiry: Inquiry, item: Object) -> list[Cause]:
+async def finalizer_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
     """Objects of one kind that wait for the same finalizer have one cause."""
     deleted, namespace, causes = item["metadata"]["deletionTimestamp"], namespace_of(item), []
     severity = inquiry.waiting(deleted, REACTION_SECONDS, "error")
@@ -61,7 +61,7 @@ async def finalizers(inquiry: Inquiry, item: Object) -> list[Cause]:
         )
         if finalizer == "kubernetes.io/pvc-protection" and cause.is_new:
             users = [pod for pod in await inquiry.reader.pods(namespace, {}) or () if name_of(item) in pod.claims]
-            cause.evidence += [f"it is used by pod {listed(pod.name for pod in users)}"] if users else []
+            cause.evidence += [f"it is used by pod {format_names(pod.name for pod in users)}"] if users else []
         causes.append(cause)
     return causes
 
@@ -72,17 +72,17 @@ async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
     if not deleted:
         return Verdict("it is active")
     messages = {each: condition(namespace, each, "True").get("message") or "" for each in _NAMESPACE_FAILURES}
-    causes = await _remaining(inquiry, name, messages["NamespaceContentRemaining"])
+    causes = await _content_causes(inquiry, name, messages["NamespaceContentRemaining"])
     if failure := messages["NamespaceDeletionDiscoveryFailure"]:
         apis = await inquiry.reader.objects(API_SERVICES) or ()
         named = (each for each in apis if f"{at(each, 'spec', 'group')}/{at(each, 'spec', 'version')}:" in failure)
         for cause in await inquiry.causes_of(named):
             cause.evidence.append("no namespace can be deleted while an API is unavailable")
             causes.append(cause)
-    causes += await finalizers(inquiry, namespace)
+    causes += await finalizer_causes(inquiry, namespace)
     if not causes or (not has_error(causes) and any(messages[each] for each in _NAMESPACE_FAILURES[:3])):
         others = [each for each in at(namespace, "spec", "finalizers") or () if each != "kubernetes"]
-        evidence = [*messages.values(), f"spec.finalizers has {listed(others)}" if others else ""]
+        evidence = [*messages.values(), f"spec.finalizers has {format_names(others)}" if others else ""]
         severity = inquiry.waiting(deleted, REACTION_SECONDS, "error" if any(evidence) else "unknown")
         text = f"the deletion of namespace {name} has not finished"
         hint = "remove what remains" if any(evidence) else "check that the namespace controller runs"
@@ -91,7 +91,7 @@ async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
     return Verdict(f"it was deleted {inquiry.age(deleted)} ago, and still exists", causes)
 
 
-async def _remaining(inquiry: Inquiry, namespace: str, message: str) -> list[Cause]:
+async def _content_causes(inquiry: Inquiry, namespace: str, message: str) -> list[Cause]:
     """Find the causes behind a message such as `Some resources are remaining: configmaps. has 1 resource instances`."""
     remaining = {each.rstrip(".") for each in re.findall(r"(\S+) has \d+ resource instances", message)}
     causes: list[Cause] = []

@@ -15,13 +15,15 @@ from knarr.diagnosis.wording import command
 async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
     """A webhook has no status, so this only detects a missing or unready backend."""
     causes = [
-        cause for each in configuration.get("webhooks") or () for cause in await _down(inquiry, configuration, each)
+        cause
+        for each in configuration.get("webhooks") or ()
+        for cause in await _unreachable_causes(inquiry, configuration, each)
     ]
     summary = "a webhook is down" if causes else "no webhook is known to be down, but none was called"
     return Verdict(summary, causes, conclusive=False)
 
 
-async def _down(inquiry: Inquiry, configuration: Object, webhook: Object) -> list[Cause]:
+async def _unreachable_causes(inquiry: Inquiry, configuration: Object, webhook: Object) -> list[Cause]:
     """The first cause is the webhook's, and the others are those of its Service."""
     if not (target := at(webhook, "clientConfig", "service")):
         return []
@@ -59,7 +61,7 @@ async def failing_webhook(inquiry: Inquiry, name: str, caller: ObjectRef, error:
         for configuration in configurations or ():
             for webhook in configuration.get("webhooks") or ():
                 if webhook["name"] == name and webhook.get("failurePolicy") != "Ignore":
-                    if causes := await _down(inquiry, configuration, webhook):
+                    if causes := await _unreachable_causes(inquiry, configuration, webhook):
                         causes[0].evidence.append(error)
                         return causes
                     where, is_gone, target = ref_of(configuration), False, f"it is in {title(configuration)}"

@@ -10,7 +10,7 @@ from knarr.diagnosis.inquiry import START_SECONDS, Cause, Inquiry, Verdict, only
 from knarr.diagnosis.objects import at, condition, explanation, name_of, namespace_of, ref_of, title, uid_of
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.rejections import creation_causes
-from knarr.diagnosis.wording import command, counted
+from knarr.diagnosis.wording import command, format_count
 from knarr.diagnosis.workloads import controller_uid, pods_of
 from knarr.kits.text.timestamps import seconds_or_zero
 
@@ -31,13 +31,13 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
     pods = await pods_of(inquiry, job, {uid_of(job)})
     failed = [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]
     if _failure(job):
-        return Verdict("it has failed", await _failed(inquiry, job, failed))
+        return Verdict("it has failed", await _failure_causes(inquiry, job, failed))
     active = [pod for pod in pods or () if not pod.ended]
     causes = await inquiry.causes_of_pods(active)
     if not active:
         causes += await creation_causes(inquiry, job) or await inquiry.causes_of_pods(failed)
     elif status.get("failed"):
-        text = f"{title(job)} has had {counted(status['failed'], 'failed pod')}"
+        text = f"{title(job)} has had {format_count(status['failed'], 'failed pod')}"
         hint = command("knarr why pod/{} -n {}", failed[-1].name, where.namespace) if failed else ""
         causes.append(inquiry.cause("warning", "FailedPods", text, where, hint=hint))
     if pods is not None and not active and only_warnings(causes):
@@ -49,7 +49,7 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
     return Verdict(f"it has not finished (pods: {', '.join(counts)})", causes)
 
 
-async def _failed(inquiry: Inquiry, job: Object, pods: list[Pod]) -> list[Cause]:
+async def _failure_causes(inquiry: Inquiry, job: Object, pods: list[Pod]) -> list[Cause]:
     failure = _failure(job)
     final = f"{title(job)} failed {inquiry.age(failure.get('lastTransitionTime'))} ago, and is not retried"
     if failure.get("reason") != "DeadlineExceeded" and (causes := await inquiry.causes_of_pods(pods)):
@@ -96,7 +96,7 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     if latest and _failure(latest[0]):
         return Verdict("its last finished run failed", causes)
     if active:
-        return Verdict(f"it has {counted(len(active), 'active Job')}", causes)
+        return Verdict(f"it has {format_count(len(active), 'active Job')}", causes)
     if latest or (succeeded and succeeded >= scheduled):
         return Verdict(f"its last run succeeded{f' {inquiry.ago(succeeded)}' if succeeded else ''}", causes)
     if scheduled:

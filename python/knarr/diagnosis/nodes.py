@@ -12,7 +12,7 @@ from knarr.client.resources import NODES, POD_DISRUPTION_BUDGETS
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import at, condition, conditions_of, explanation, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.pod_index import Pod
-from knarr.diagnosis.wording import command, counted, listed
+from knarr.diagnosis.wording import command, format_count, format_names
 from knarr.pods import selects
 
 _PROBLEMS: Final = {
@@ -24,7 +24,7 @@ _PROBLEMS: Final = {
 }
 
 
-def not_ready(inquiry: Inquiry, node: Object) -> list[Cause]:
+def not_ready_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
     ready, name = condition(node, "Ready"), name_of(node)
     if ready.get("status") == "True":
         return []
@@ -40,7 +40,7 @@ def not_ready(inquiry: Inquiry, node: Object) -> list[Cause]:
 
 async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
     name, where = name_of(node), ref_of(node)
-    causes = not_ready(inquiry, node)
+    causes = not_ready_causes(inquiry, node)
     summary = "it is not ready" if causes else "it is ready"
     for each in conditions_of(node):
         if each["type"] in _PROBLEMS and each["status"] == "True":
@@ -68,9 +68,8 @@ async def _drain_blocked(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause
         return []
     text, where = f"node {name_of(node)} is cordoned, but cannot be drained", ref_of(own[0])
     if len(own) > 1:
-        evidence = (
-            f"pod {pod.name} has several PodDisruptionBudgets, so no eviction is allowed: {listed(map(name_of, own))}"
-        )
+        names = format_names(map(name_of, own))
+        evidence = f"pod {pod.name} has several PodDisruptionBudgets, so no eviction is allowed: {names}"
         return [inquiry.cause("error", "DrainBlocked", text, where, evidence, hint="let only one of them select it")]
     status = own[0].get("status") or {}
     healthy, desired = status.get("currentHealthy", 0), status.get("desiredHealthy", 0)
@@ -78,7 +77,9 @@ async def _drain_blocked(inquiry: Inquiry, node: Object, pod: Pod) -> list[Cause
     if status.get("disruptionsAllowed") or (not pod.ready and may_lose_unready):
         return []
     evidence = f"{title(own[0])} does not allow the eviction of pod {pod.name}"
-    cause = inquiry.cause("error", "DrainBlocked", text, where, evidence, _need(own[0]), hint=_hint(own[0]))
+    cause = inquiry.cause(
+        "error", "DrainBlocked", text, where, evidence, _describe_requirement(own[0]), hint=_hint(own[0])
+    )
     if cause.is_new:
         cause.related = await _unready_causes(inquiry, await _pods_of(inquiry, own[0]) or [])
     return [cause, *cause.related]
@@ -100,7 +101,7 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
         text = f"no controller has processed {title(budget)}"
         return Verdict("it has no status", [inquiry.cause(severity, "NotObserved", text, where)])
     if status.get("disruptionsAllowed"):
-        return Verdict(f"it allows {counted(status['disruptionsAllowed'], 'eviction')}")
+        return Verdict(f"it allows {format_count(status['disruptionsAllowed'], 'eviction')}")
     pods = await _pods_of(inquiry, budget)
     if pods == []:
         text, hint = f"{title(budget)} selects no pod", "correct its selector, or delete it"
@@ -112,7 +113,11 @@ async def check_budget(inquiry: Inquiry, budget: Object) -> Verdict:
             causes += await _drain_blocked(inquiry, node, pod)
     if not causes:
         text = f"{title(budget)} allows no eviction, so it would block a drain"
-        causes = [inquiry.cause("warning", "NoDisruptionAllowed", text, where, _need(budget), hint=_hint(budget))]
+        causes = [
+            inquiry.cause(
+                "warning", "NoDisruptionAllowed", text, where, _describe_requirement(budget), hint=_hint(budget)
+            )
+        ]
     return Verdict("it allows no eviction", causes + await _unready_causes(inquiry, pods or []))
 
 
@@ -125,10 +130,10 @@ async def _unready_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Cause]:
     return await inquiry.causes_of_pods(pod for pod in pods if not pod.ready and not pod.ended)
 
 
-def _need(budget: Object) -> str:
+def _describe_requirement(budget: Object) -> str:
     status = budget.get("status") or {}
     rule = next((f" ({field}: {value})" for field, value in budget["spec"].items() if field.endswith("vailable")), "")
-    needed = counted(status.get("desiredHealthy", 0), "ready pod")
+    needed = format_count(status.get("desiredHealthy", 0), "ready pod")
     return f"it needs {needed}{rule}, and has {status.get('currentHealthy', 0)}"
 
 

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.diagnosis.report import ObjectRef
+from knarr.kits.objects import find_controller
 
 WEBHOOK_CONFIGURATIONS: Final = tuple(
     Resource("admissionregistration.k8s.io", "v1", f"{kind.lower()}s", kind, namespaced=False)
@@ -50,7 +51,7 @@ def title(item: Object) -> str:
 
 def controller_of(item: Object) -> Object:
     """The ownerReference of its controller; empty if it has none."""
-    return next((each for each in item["metadata"].get("ownerReferences") or () if each.get("controller")), {})
+    return find_controller(item["metadata"].get("ownerReferences")) or {}
 
 
 def conditions_of(item: Object) -> list[Object]:

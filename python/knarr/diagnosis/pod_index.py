@@ -61,19 +61,19 @@ class PodIndex:
         ready = bool(condition(item, "Ready", "True"))
         ports = ((each.get("name", ""), each["containerPort"], each["protocol"]) for each in container_ports(item))
         pod = Pod(
-            namespace=self._shared(metadata["namespace"]),
+            namespace=self._intern(metadata["namespace"]),
             name=metadata["name"],
             uid=metadata["uid"],
             labels=self._labels.setdefault(tuple(labels.items()), labels),
-            owner=self._shared(owner.get("uid", "")),
-            node=self._shared(spec.get("nodeName", "")),
-            phase=self._shared(at(item, "status", "phase") or ""),
+            owner=self._intern(owner.get("uid", "")),
+            node=self._intern(spec.get("nodeName", "")),
+            phase=self._intern(at(item, "status", "phase") or ""),
             ready=ready,
             deleted="deletionTimestamp" in metadata,
             drained=owner.get("kind") != "DaemonSet" and _MIRROR not in (metadata.get("annotations") or ()),
-            ports=self._shared(tuple(ports)),
+            ports=self._intern(tuple(ports)),
             claims=tuple(claims_of(item)),
-            requests=self._shared(tuple(pod_total(spec, "requests").items())),
+            requests=self._intern(tuple(pod_total(spec, "requests").items())),
             encoded=json_dumps(item) if self._is_suspect(item, ready) else b"",
         )
         self.pods.append(pod)
@@ -86,13 +86,13 @@ class PodIndex:
 
     @cached_property
     def by_node(self) -> dict[str, list[Pod]]:
-        return self._grouped("node")
+        return self._group_by("node")
 
     @cached_property
     def by_owner(self) -> dict[str, list[Pod]]:
-        return self._grouped("owner")
+        return self._group_by("owner")
 
-    def _grouped(self, field: str) -> dict[str, list[Pod]]:
+    def _group_by(self, field: str) -> dict[str, list[Pod]]:
         groups = defaultdict(list)
         for pod in self.pods:
             groups[getattr(pod, field)].append(pod)
@@ -107,7 +107,7 @@ class PodIndex:
                 groups[pod.namespace, key, value].append(pod)
         return groups
 
-    def _shared(self, value: T) -> T:
+    def _intern(self, value: T) -> T:
         known: T = self._values.setdefault(value, value)
         return known
 

@@ -10,13 +10,13 @@ from knarr.client.protocol import Object
 from knarr.client.resources import NODES
 from knarr.diagnosis import references
 from knarr.diagnosis.containers import Container, check_container
-from knarr.diagnosis.deletion import finalizers
+from knarr.diagnosis.deletion import finalizer_causes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, only_warnings
-from knarr.diagnosis.nodes import not_ready
+from knarr.diagnosis.nodes import not_ready_causes
 from knarr.diagnosis.objects import at, condition, controller_of, explanation, name_of, namespace_of
 from knarr.diagnosis.reader import MISSING, Event
-from knarr.diagnosis.scheduling import unscheduled
-from knarr.diagnosis.wording import command, listed, share
+from knarr.diagnosis.scheduling import scheduling_causes
+from knarr.diagnosis.wording import command, format_fraction, format_names
 
 #: The Events of a pod whose containers cannot be created yet: the finding's reason, its message and its hint.
 _SETUP_FAILURES: Final = {
@@ -32,7 +32,7 @@ _SETUP_FAILURES: Final = {
 }
 #: How knarr's agent reports a `local-path` volume that is missing or ambiguous: its name and the cause.
 _LOCAL_VOLUME: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: ')
-#: The report has a cure too, but whoever may write Events in the namespace could have chosen its commands.
+#: The report's own advice is not shown, because anybody who may write Events could have chosen its commands.
 _LOCAL_VOLUME_HINT: Final = (
     "on that node, mount the volume's disk, restore its directory, or rename a second copy; the pod then starts by"
     " itself. Only if the data is lost for good, create the directory empty, with mode 777"
@@ -42,13 +42,13 @@ _LOCAL_VOLUME_HINT: Final = (
 async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     status = pod.get("status") or {}
     if "deletionTimestamp" in pod["metadata"]:
-        return Verdict("it is being deleted", await _terminating(inquiry, pod))
+        return Verdict("it is being deleted", await _terminating_causes(inquiry, pod))
     if status.get("phase") == "Succeeded":
         return Verdict("it has completed")
     if status.get("phase") == "Failed":
-        return Verdict("it has failed", await _failed(inquiry, pod))
+        return Verdict("it has failed", await _failure_causes(inquiry, pod))
     if not pod["spec"].get("nodeName"):
-        return Verdict("it has no node", await unscheduled(inquiry, pod))
+        return Verdict("it has no node", await scheduling_causes(inquiry, pod))
     is_ready = bool(condition(pod, "Ready", "True"))
     if not is_ready and (causes := await _node_causes(inquiry, pod)):
         return Verdict("its node does not work", causes)
@@ -58,9 +58,9 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     causes = [cause for container in containers for cause in await check_container(container)]
     unready = [each for each in containers if not each.is_init and not each.status.get("ready")]
     if unready and only_warnings(causes) and all(at(each.status, "state", "terminated") for each in unready):
-        return Verdict(f"it is running, and {listed(map(str, unready))} completed", causes)
+        return Verdict(f"it is running, and {format_names(map(str, unready))} completed", causes)
     if not is_ready and only_warnings(causes):
-        causes += await _not_ready(inquiry, pod, containers)
+        causes += await _readiness_causes(inquiry, pod, containers)
     if resize := condition(pod, "PodResizePending", "True"):
         text, hint = "the node cannot resize the pod now", "request less, or free resources on the node"
         where = await inquiry.workload_of(pod)
@@ -68,7 +68,9 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
     if is_ready:
         return Verdict(f"it is running and ready on node {pod['spec']['nodeName']}", causes)
     ready = [bool(each.status.get("ready")) for each in containers if not each.is_init]
-    return Verdict(share(sum(ready), len(ready), "container", "ready") if unready else "it is not ready", causes)
+    return Verdict(
+        format_fraction(sum(ready), len(ready), "container", "ready") if unready else "it is not ready", causes
+    )
 
 
 def _containers(inquiry: Inquiry, pod: Object) -> Iterator[Container]:
@@ -88,10 +90,10 @@ async def _node_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
         return [
             inquiry.missing(NODES, name, "", evidence, hint="correct spec.nodeName, or delete the pod with --force")
         ]
-    return not_ready(inquiry, node) if node else []
+    return not_ready_causes(inquiry, node) if node else []
 
 
-async def _not_ready(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
+async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
     """Explain why a pod is not ready although its containers show no problem."""
     where, name, ready = await inquiry.workload_of(pod), name_of(pod), condition(pod, "Ready")
     events = await inquiry.reader.events(pod)
@@ -140,7 +142,7 @@ async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> l
     progress = max((each.time for each in events if each.container), default=0)
     failures = [each for each in events if each.reason in _SETUP_FAILURES and each.time > progress]
     reports = [each.message for each in failures]
-    if causes := await references.broken(inquiry, pod, references.of_volumes(pod), reports):
+    if causes := await references.reference_causes(inquiry, pod, references.volume_references(pod), reports):
         return causes
     failure = next((each for each in failures if not references.is_about_a_reference(each.message)), None)
     if failure is None:
@@ -150,7 +152,7 @@ async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> l
     return [inquiry.cause("error", reason, text, await inquiry.workload_of(pod), evidence, hint=hint)]
 
 
-async def _failed(inquiry: Inquiry, pod: Object) -> list[Cause]:
+async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     status, where = pod["status"], await inquiry.workload_of(pod)
     stopped = status if status.get("reason") else condition(pod, "DisruptionTarget", "True")
     evidence = f"pod {name_of(pod)}: {explanation(stopped)}" if stopped else ""
@@ -176,11 +178,11 @@ async def _failed(inquiry: Inquiry, pod: Object) -> list[Cause]:
     return [inquiry.cause("error", "PodFailed", "the pod has failed", where, evidence, hint=hint)]
 
 
-async def _terminating(inquiry: Inquiry, pod: Object) -> list[Cause]:
+async def _terminating_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     """deletionTimestamp is the end of the grace period. The node sets that period to 0 when it has stopped the pod."""
     metadata, name, where = pod["metadata"], name_of(pod), await inquiry.workload_of(pod)
     if not metadata.get("deletionGracePeriodSeconds") and metadata.get("finalizers"):
-        return await finalizers(inquiry, pod)
+        return await finalizer_causes(inquiry, pod)
     if pod["spec"].get("nodeName") and (causes := await _node_causes(inquiry, pod)):
         causes[0].evidence.append("a deleted pod stays until its node confirms that it has stopped")
         return causes

@@ -20,7 +20,7 @@ from knarr.client.resources import CONFIG_MAPS, EVENTS, PODS, SECRETS
 from knarr.codec import json_loads
 from knarr.diagnosis.objects import at, name_of, namespace_of, uid_of
 from knarr.diagnosis.pod_index import Pod, PodIndex
-from knarr.diagnosis.wording import listed, shortened
+from knarr.diagnosis.wording import format_names, shorten
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.logs.query import LogQuery
 from knarr.values import selector_text
@@ -74,14 +74,15 @@ class Reader:
     def unchecked(self) -> list[str]:
         """One sentence for each thing that could not be checked."""
         denied = [
-            f"you may not {verb} {listed(resources, 12)}{where}" for (verb, where), resources in self._forbidden.items()
+            f"you may not {verb} {format_names(resources, 12)}{where}"
+            for (verb, where), resources in self._forbidden.items()
         ]
         return [*denied, *self._notes]
 
     def note(self, gap: str) -> None:
         self._notes[gap] = None
 
-    def may_spend(self, details: str) -> bool:
+    def take_budget(self, details: str) -> bool:
         """Count one costly request, and return whether it is within the limit. `details` describes its kind."""
         self._reads[details] += 1
         if self._reads[details] > _DETAILS_MAX:
@@ -92,10 +93,10 @@ class Reader:
         """Whether everything in this namespace is examined anyway."""
         return self.scope in ("", namespace)
 
-    def _area(self, resource: Resource, namespace: str) -> str:
+    def _list_scope(self, resource: Resource, namespace: str) -> str:
         return "" if self.scope == "" or not resource.namespaced else namespace
 
-    def _failed(self, error: ApiError, verb: str, resource: str, namespace: str) -> None:
+    def _record_failure(self, error: ApiError, verb: str, resource: str, namespace: str) -> None:
         if isinstance(error, Unauthorized | ConnectionFailed):
             raise error
         where = f" in namespace {namespace}" if namespace else ""
@@ -110,7 +111,7 @@ class Reader:
         """Raises ApiError."""
         accept = _METADATA.format("") if metadata else _JSON
         body = await self._http.request("GET", resource.path(namespace, name), accept=accept)
-        return _trimmed(resource, json_loads(body))
+        return _trim(resource, json_loads(body))
 
     async def get(
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
@@ -119,7 +120,7 @@ class Reader:
         if not is_name(name) or (resource.namespaced and not is_name(namespace)):
             return MISSING
         namespace = namespace if resource.namespaced else ""
-        key, area = (resource, namespace, name, metadata), self._area(resource, namespace)
+        key, area = (resource, namespace, name, metadata), self._list_scope(resource, namespace)
         if key in self._objects:
             return self._objects[key]
         self._reads[resource, area] += 1
@@ -138,13 +139,13 @@ class Reader:
         except ApiError as error:
             self._reads[resource, namespace, Forbidden] += 1
             if not optional:
-                self._failed(error, "get", resource.group_resource, namespace)
+                self._record_failure(error, "get", resource.group_resource, namespace)
         self._objects[key] = found
         return found
 
     async def objects(self, resource: Resource, namespace: str = "", *, metadata: bool = False) -> list[Object] | None:
         """The objects of a namespace, or of all namespaces if it is ""."""
-        area = self._area(resource, namespace)
+        area = self._list_scope(resource, namespace)
         if namespace and resource.namespaced and not area:
             return await self.grouped(resource, namespace, namespace_of, namespace)
         found = await self._list(resource, area, "", metadata=metadata)
@@ -154,7 +155,7 @@ class Reader:
         self, resource: Resource, namespace: str, key: Callable[[Object], str], value: str, labels: str = ""
     ) -> list[Object] | None:
         """The objects of a namespace whose key has this value. labels: a selector that all of them match."""
-        area, labels = self._area(resource, namespace), "" if self.covers(namespace) else labels
+        area, labels = self._list_scope(resource, namespace), "" if self.covers(namespace) else labels
         found = await self._list(resource, area, labels)
         if found is None:
             return None
@@ -174,7 +175,7 @@ class Reader:
                 self._lists[key] = {(namespace_of(each), name_of(each)): each async for each in items}
             except ApiError as error:
                 self._lists[key] = None
-                self._failed(error, "list", resource.group_resource, area)
+                self._record_failure(error, "list", resource.group_resource, area)
         return self._lists[key]
 
     async def _items(
@@ -186,7 +187,7 @@ class Reader:
             params = {name: value for name, value in query.items() if value}
             page = json_loads(await self._http.request("GET", resource.path(area), params=params, accept=accept))
             for item in page.get("items") or ():
-                yield _trimmed(resource, item)
+                yield _trim(resource, item)
             query["continue"] = at(page, "metadata", "continue")
             if not query["continue"]:
                 return
@@ -198,7 +199,7 @@ class Reader:
             try:
                 found, failures = await discover(self._http)
             except ApiError as error:
-                self._failed(error, "list", "the kinds of the server", "")
+                self._record_failure(error, "list", "the kinds of the server", "")
             else:
                 self._served = [each for each in found if each.preferred]
                 for failure in failures:
@@ -209,12 +210,12 @@ class Reader:
 
     async def all_pods(self, namespace: str) -> PodIndex | None:
         """An index of the namespace's pods. It may include those of other namespaces."""
-        return await self._pod_index(self._area(PODS, namespace))
+        return await self._pod_index(self._list_scope(PODS, namespace))
 
     async def pods(self, namespace: str, selector: Object) -> list[Pod] | None:
         """The pods that match a LabelSelector."""
         labels = "" if self.covers(namespace) else selector_text(selector)
-        index = await self._pod_index(self._area(PODS, namespace), labels)
+        index = await self._pod_index(self._list_scope(PODS, namespace), labels)
         return None if index is None else index.selected(namespace, selector)
 
     async def pods_on(self, node: str) -> list[Pod] | None:
@@ -231,7 +232,7 @@ class Reader:
                 self._pods[key] = index
             except ApiError as error:
                 self._pods[key] = None
-                self._failed(error, "list", "pods" if area else "the pods of all namespaces", area)
+                self._record_failure(error, "list", "pods" if area else "the pods of all namespaces", area)
         return self._pods[key]
 
     # ---- Events ----
@@ -243,7 +244,7 @@ class Reader:
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
             found = await self._event_index(namespace, f"involvedObject.uid={uid_of(item)}")
         else:  # healthy pods have many Events, so only namespaces with an unhealthy one are read
-            area = namespace if kind == "Pod" else self._area(EVENTS, namespace)
+            area = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
             found = await self._event_index(area, f"involvedObject.kind={kind}")
         return (found or {}).get(uid_of(item), [])
 
@@ -259,7 +260,7 @@ class Reader:
                     by_uid[at(item, "involvedObject", "uid")].append((_event(item), _revision(item)))
             except ApiError as error:
                 self._events[area, fields] = None
-                self._failed(error, "list", "events", area)
+                self._record_failure(error, "list", "events", area)
             else:  # times have whole seconds, so the order of the writes decides between equal ones
                 self._events[area, fields] = {
                     uid: [event for event, _ in sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)]
@@ -272,7 +273,7 @@ class Reader:
     async def log(self, pod: Object, container: str, *, previous: bool) -> list[str] | None:
         """The last lines of a container."""
         namespace, name, node = namespace_of(pod), name_of(pod), pod["spec"].get("nodeName")
-        if node in self._silent_nodes or not self.may_spend(_LOGS):
+        if node in self._silent_nodes or not self.take_budget(_LOGS):
             return None
         params = {"container": container, "tailLines": str(_LOG_LINES), "limitBytes": str(_LOG_BYTES_MAX)}
         try:
@@ -284,7 +285,7 @@ class Reader:
                 timeout_seconds=_LOG_TIMEOUT_SECONDS,
             )
         except Forbidden as error:
-            self._failed(error, "get", "pods/log", namespace)
+            self._record_failure(error, "get", "pods/log", namespace)
             return None
         except ApiError as error:
             if isinstance(error, ConnectionFailed) or error.code >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -316,7 +317,7 @@ class Reader:
         )
         lines: list[LogLine] = []
         try:
-            if self.may_spend(_LOGS):
+            if self.take_budget(_LOGS):
                 async with aclosing(search(self._http, query)) as results:
                     async for result in results:
                         lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)
@@ -331,7 +332,7 @@ def is_name(text: str) -> bool:
     return text not in ("", ".", "..") and "/" not in text and text.isprintable()
 
 
-def _trimmed(resource: Resource, item: Object) -> Object:
+def _trim(resource: Resource, item: Object) -> Object:
     """Drop large fields that no check reads. Secrets and ConfigMaps keep only the names of their keys."""
     item["apiVersion"], item["kind"] = resource.api_version, resource.kind
     metadata = item["metadata"]
@@ -354,7 +355,7 @@ def _event(item: Object) -> Event:
     time = at(item, "series", "lastObservedTime") or item.get("lastTimestamp") or item.get("eventTime")
     container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
     message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()
-    message = shortened(message, _MESSAGE_MAX)
+    message = shorten(message, _MESSAGE_MAX)
     return Event(seconds_or_zero(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
 
 

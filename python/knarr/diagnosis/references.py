@@ -6,13 +6,13 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.diagnosis.objects import at, name_of, namespace_of, ref_to
 from knarr.diagnosis.reader import MISSING
-from knarr.diagnosis.wording import listed
+from knarr.diagnosis.wording import format_names
 
 
 class Reference(NamedTuple):
@@ -24,7 +24,7 @@ class Reference(NamedTuple):
     use: str  # who needs it, and for what
 
 
-def of_environment(pod: Object, container: Object) -> Iterator[Reference]:
+def environment_references(pod: Object, container: Object) -> Iterator[Reference]:
     user = f"container {container['name']} of pod {name_of(pod)}"
     for resource, prefix in ((SECRETS, "secret"), (CONFIG_MAPS, "configMap")):
         for entry in container.get("envFrom") or ():
@@ -36,7 +36,7 @@ def of_environment(pod: Object, container: Object) -> Iterator[Reference]:
                 yield Reference(resource, source["name"], source["key"], use)
 
 
-def of_volumes(pod: Object) -> Iterator[Reference]:
+def volume_references(pod: Object) -> Iterator[Reference]:
     """A node ignores the volumes that no container mounts."""
     containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
     mounted = {mount["name"] for container in containers for mount in container.get("volumeMounts") or ()}
@@ -50,7 +50,9 @@ def of_volumes(pod: Object) -> Iterator[Reference]:
                         yield Reference(resource, name, key, use)
 
 
-async def broken(inquiry: Inquiry, pod: Object, references: Iterable[Reference], reports: list[str]) -> list[Cause]:
+async def reference_causes(
+    inquiry: Inquiry, pod: Object, references: Iterable[Reference], reports: list[str]
+) -> list[Cause]:
     """Find broken references. For objects that the user may not read, use the node's messages in `reports`."""
     namespace, causes = namespace_of(pod), []
     for reference in references:
@@ -66,8 +68,8 @@ async def broken(inquiry: Inquiry, pod: Object, references: Iterable[Reference],
         elif found is MISSING:
             lacks_object, evidence, guess = True, "", ""
         elif key and key not in found["keys"]:
-            lacks_object, guess = False, nearest(key, found["keys"])
-            evidence = f"its keys are {listed(found['keys'], 10)}" if found["keys"] else "it has no keys"
+            lacks_object, guess = False, did_you_mean(key, found["keys"])
+            evidence = f"its keys are {format_names(found['keys'], 10)}" if found["keys"] else "it has no keys"
         else:
             continue
         if lacks_object:

@@ -14,7 +14,7 @@ from knarr.diagnosis.extensions import failing_webhook
 from knarr.diagnosis.inquiry import Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import at, condition, namespace_of, ref_of, ref_to, title
 from knarr.diagnosis.reader import MISSING
-from knarr.diagnosis.wording import command, listed
+from knarr.diagnosis.wording import command, format_names
 
 
 async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
@@ -24,13 +24,13 @@ async def creation_causes(inquiry: Inquiry, owner: Object) -> list[Cause]:
     )
     latest, failure = next(events, None), condition(owner, "ReplicaFailure", "True")
     if latest is not None and latest.warning:
-        return await _rejected(inquiry, owner, latest.message)
+        return await _rejection_causes(inquiry, owner, latest.message)
     if failure.get("reason") == "FailedCreate":
-        return await _rejected(inquiry, owner, failure.get("message") or "")
+        return await _rejection_causes(inquiry, owner, failure.get("message") or "")
     return []
 
 
-async def _rejected(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
+async def _rejection_causes(inquiry: Inquiry, owner: Object, error: str) -> list[Cause]:
     namespace, where = namespace_of(owner), await inquiry.workload_of(owner)
     what = "Jobs" if owner["kind"] == "CronJob" else "claims" if error.startswith("create Claim") else "pods"
     error = re.sub(r'^(Error creating( job)?: |create .*? failed error: )?([\w.]+ "[^"]*" is forbidden: )?', "", error)
@@ -72,11 +72,11 @@ async def _quota_exceeded(
     """Explain a quota error, unless the request fits by now. The amounts have the form `cpu=1,memory=1Gi`."""
     quota = await inquiry.reader.get(RESOURCE_QUOTAS, name, namespace)
     if quota is None:
-        usage, hard = _amounts(used), _amounts(limited)
+        usage, hard = _parse_quantities(used), _parse_quantities(limited)
     else:
         usage, hard = at(quota, "status", "used") or {}, at(quota, "status", "hard") or {}
     evidence = []
-    for resource, value in _amounts(requested).items():
+    for resource, value in _parse_quantities(requested).items():
         try:
             excess = Quantity(value) + usage.get(resource, 0) - hard[resource]
         except (KeyError, QuantityError):
@@ -92,7 +92,7 @@ async def _quota_exceeded(
     return cause
 
 
-def _amounts(text: str) -> dict[str, str]:
+def _parse_quantities(text: str) -> dict[str, str]:
     return {name: value for name, _, value in (each.partition("=") for each in text.split(","))}
 
 
@@ -108,5 +108,5 @@ async def check_quota(inquiry: Inquiry, quota: Object) -> Verdict:
         return Verdict("it is used up", known)
     text, hint = f"{title(quota)} is used up", "raise it before you add more"
     return Verdict(
-        "it is used up", [inquiry.cause("warning", "QuotaFull", text, ref_of(quota), listed(full), hint=hint)]
+        "it is used up", [inquiry.cause("warning", "QuotaFull", text, ref_of(quota), format_names(full), hint=hint)]
     )

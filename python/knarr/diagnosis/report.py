@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, Literal, NamedTuple
 
-from knarr.diagnosis.wording import counted, listed
+from knarr.diagnosis.wording import format_count, format_names
 
 Severity = Literal["error", "unknown", "progressing", "warning"]
 Status = Literal["healthy", "unhealthy", "progressing", "unknown"]
@@ -103,7 +103,7 @@ class Diagnosis:
             blocks.append(f"and {more:,} more, which -o json shows")
         footer = [f"not checked: {each}" for each in self.unchecked]
         if self.subject is None and self.checked:
-            footer.insert(0, "checked: " + ", ".join(counted(count, kind) for kind, count in self.checked.items()))
+            footer.insert(0, "checked: " + ", ".join(format_count(count, kind) for kind, count in self.checked.items()))
         return "\n\n".join([*blocks, "\n".join(footer)] if footer else blocks)
 
     def _headline(self) -> str:
@@ -112,7 +112,7 @@ class Diagnosis:
         if self.status == "unknown":
             return f"The health of {self.subject} is unknown: {self.summary}"
         if self.status == "healthy" and self.findings:
-            return f"{self.subject} has {counted(len(self.findings), 'warning')}: {self.summary}"
+            return f"{self.subject} has {format_count(len(self.findings), 'warning')}: {self.summary}"
         return f"{self.subject} is {self.status}: {self.summary}"
 
     def _lines(self, finding: Finding) -> Iterator[str]:
@@ -141,7 +141,7 @@ class Diagnosis:
             if count == len(names) == 1:
                 parts.append(f"{kind} {names[0]}")
             elif (kind == "Pod" and len(finding.affected_counts) > 1) or not names:
-                parts.append(counted(count, kind))
+                parts.append(format_count(count, kind))
             else:
-                parts.append(f"{counted(count, kind)} ({listed(names, _NAMED_MAX, count)})")
+                parts.append(f"{format_count(count, kind)} ({format_names(names, _NAMED_MAX, count)})")
         return "; ".join(parts)

@@ -45,7 +45,7 @@ from knarr.diagnosis.rejections import check_quota
 from knarr.diagnosis.report import Diagnosis, ObjectRef, Status
 from knarr.diagnosis.services import check_ingress, check_service
 from knarr.diagnosis.storage import check_claim, check_volume
-from knarr.diagnosis.wording import counted, printable
+from knarr.diagnosis.wording import format_count, printable
 from knarr.diagnosis.workloads import (
     check_daemon_set,
     check_deployment,
@@ -119,7 +119,7 @@ async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
         if resource.namespaced or not namespace:
             causes += await _causes_of_kind(inquiry, resource, namespace)
     causes = list(dict.fromkeys(causes))
-    return _diagnosis(inquiry, None, Verdict(_tally(inquiry, causes), causes))
+    return _diagnosis(inquiry, None, Verdict(_summarize(inquiry, causes), causes))
 
 
 def _check_names(*names: str) -> None:
@@ -168,13 +168,13 @@ async def _deleted_pod(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
     return cause
 
 
-def _tally(inquiry: Inquiry, causes: Sequence[Cause]) -> str:
+def _summarize(inquiry: Inquiry, causes: Sequence[Cause]) -> str:
     counts = Counter(cause.severity for cause in causes)
     parts = {
-        "error": counted(counts["error"], "problem"),
-        "unknown": counted(counts["unknown"], "possible problem"),
-        "progressing": f"{counted(counts['progressing'], 'change')} in progress",
-        "warning": counted(counts["warning"], "warning"),
+        "error": format_count(counts["error"], "problem"),
+        "unknown": format_count(counts["unknown"], "possible problem"),
+        "progressing": f"{format_count(counts['progressing'], 'change')} in progress",
+        "warning": format_count(counts["warning"], "warning"),
     }
     if causes:
         return ", ".join(parts[severity] for severity in SEVERITIES if counts[severity])

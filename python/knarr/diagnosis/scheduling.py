@@ -14,11 +14,11 @@ from knarr.client.protocol import Object
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS
 from knarr.codec import Quantity, json_dumps
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
-from knarr.diagnosis.nodes import not_ready
+from knarr.diagnosis.nodes import not_ready_causes
 from knarr.diagnosis.objects import at, condition, name_of, namespace_of
 from knarr.diagnosis.pod_index import claims_of
 from knarr.diagnosis.reader import MISSING
-from knarr.diagnosis.wording import amount, counted, listed
+from knarr.diagnosis.wording import format_count, format_names, format_quantity
 from knarr.pods import Placement, host_ports, pod_total
 
 _CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
@@ -49,9 +49,9 @@ class _Nodes(NamedTuple):
     allowed: list[Object]  # also by taints
 
 
-async def unscheduled(inquiry: Inquiry, pod: Object) -> list[Cause]:
+async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
     spec, name, where = pod["spec"], name_of(pod), await inquiry.workload_of(pod)
-    if gates := listed(each["name"] for each in spec.get("schedulingGates") or ()):
+    if gates := format_names(each["name"] for each in spec.get("schedulingGates") or ()):
         severity = inquiry.waiting(pod["metadata"]["creationTimestamp"], REACTION_SECONDS)
         text, hint = f"the pod waits for the scheduling gate {gates}", "check the controller that removes the gate"
         return [inquiry.cause(severity, "SchedulingGated", text, where, hint=hint, identity=gates)]
@@ -100,11 +100,11 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     cause = inquiry.cause("error", reason, "no node fits the pod", where, evidence, hint=hint, identity=identity)
     if not cause.is_new:
         return [cause, *cause.related]
-    if not inquiry.reader.may_spend("unschedulable pods were compared with the nodes"):
+    if not inquiry.reader.take_budget("unschedulable pods were compared with the nodes"):
         return [cause]
     if (found := await inquiry.reader.objects(NODES)) is None:
         if reason == "InsufficientResources":
-            cause.evidence.append(_requested(requests))
+            cause.evidence.append(_format_requests(requests))
         return [cause]
     placement = Placement(spec)
     selected = [each for each in found if placement.selects(name_of(each), each["metadata"].get("labels"))]
@@ -116,12 +116,12 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
         await _add_shortage(inquiry, cause, requests, nodes)
     elif reason == "HostPortInUse":
         cause.evidence.append(
-            f"it needs the host port {listed(f'{port}/{kind}' for _, kind, port in host_ports(spec))}"
+            f"it needs the host port {format_names(f'{port}/{kind}' for _, kind, port in host_ports(spec))}"
         )
     cause.evidence += _taint_evidence(placement, nodes)
     if not nodes.allowed:
         down = [node for node in selected if not condition(node, "Ready", "True")]
-        cause.related = [each for node in down[:_NAMED_NODES_MAX] for each in not_ready(inquiry, node)]
+        cause.related = [each for node in down[:_NAMED_NODES_MAX] for each in not_ready_causes(inquiry, node)]
         if down and len(down) == len(selected):
             cause.hint = "repair the nodes, or add one"
     return [cause, *cause.related]
@@ -141,12 +141,14 @@ def _taint_evidence(placement: Placement, nodes: _Nodes) -> list[str]:
                 text = f"{taint['key']}{'=' + taint['value'] if taint.get('value') else ''}:{taint['effect']}"
                 by_taint.setdefault(text, []).append(name_of(node))
     common = sorted(by_taint.items(), key=lambda each: -len(each[1]))[:2]
-    return [f"it does not tolerate the taint {taint} of {_named(names)}" for taint, names in common]
+    return [f"it does not tolerate the taint {taint} of {_format_node_names(names)}" for taint, names in common]
 
 
-def _named(nodes: list[str]) -> str:
+def _format_node_names(nodes: list[str]) -> str:
     return (
-        f"node {nodes[0]}" if len(nodes) == 1 else f"{counted(len(nodes), 'node')} ({listed(nodes, _NAMED_NODES_MAX)})"
+        f"node {nodes[0]}"
+        if len(nodes) == 1
+        else f"{format_count(len(nodes), 'node')} ({format_names(nodes, _NAMED_NODES_MAX)})"
     )
 
 
@@ -155,7 +157,7 @@ def _label_evidence(spec: Object, nodes: list[Object]) -> list[str]:
     for key, value in (spec.get("nodeSelector") or {}).items():
         values = {at(node, "metadata", "labels", key) for node in nodes} - {None}
         if value not in values:
-            others = f"; its values are {listed(sorted(values))}" if values else ""
+            others = f"; its values are {format_names(sorted(values))}" if values else ""
             evidence.append(f"no node has the label {key}={value}{others}")
     required = at(spec, "affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution")
     if evidence or not required:
@@ -180,15 +182,17 @@ async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int]
     for resource, value in needed.items():
         node = max(capacity, key=lambda name: capacity[name][resource])
         if value > (most := capacity[node][resource]):
-            largest = f"the largest {which}, {node}, has {amount(resource, most)} in all"
-            detail = f"{largest}: {amount(resource, value - most)} too little" if most else f"no {which} has any"
-            too_large.append(f"{_requested({resource: value})}, but {detail}")
+            largest = f"the largest {which}, {node}, has {format_quantity(resource, most)} in all"
+            detail = (
+                f"{largest}: {format_quantity(resource, value - most)} too little" if most else f"no {which} has any"
+            )
+            too_large.append(f"{_format_requests({resource: value})}, but {detail}")
     if too_large:
         cause.evidence += too_large
         cause.hint = "request less, or add a node that is large enough"
         return
     if (index := await inquiry.reader.all_pods("")) is None:
-        cause.evidence.append(_requested(requests))
+        cause.evidence.append(_format_requests(requests))
         return
     free = {}
     for node, allocatable in capacity.items():
@@ -199,18 +203,18 @@ async def _add_shortage(inquiry: Inquiry, cause: Cause, requests: dict[str, int]
     node = min(free, key=lambda name: sum(max(1 - free[name][each] / value, 0) for each, value in needed.items()))
     evidence = []
     for resource, value in needed.items():
-        left, total = max(free[node][resource], 0), amount(resource, capacity[node][resource])
+        left, total = max(free[node][resource], 0), format_quantity(resource, capacity[node][resource])
         if resource == "pods" and not left:
             evidence.append(f"the closest {which}, {node}, has reached its limit of {total} pods")
         elif value > left:
-            state = f"the closest {which}, {node}, has {amount(resource, left)} of {total} unrequested"
-            short = amount(resource, value - left)
-            evidence.append(f"{_requested({resource: value})}, but {state}: {short} too little")
+            state = f"the closest {which}, {node}, has {format_quantity(resource, left)} of {total} unrequested"
+            short = format_quantity(resource, value - left)
+            evidence.append(f"{_format_requests({resource: value})}, but {state}: {short} too little")
     cause.evidence += evidence or [f"node {node} has enough unrequested resources now"]
 
 
-def _requested(requests: dict[str, int]) -> str:
-    amounts = [f"{amount(name, value)} {name}" for name, value in requests.items() if value]
+def _format_requests(requests: dict[str, int]) -> str:
+    amounts = [f"{format_quantity(name, value)} {name}" for name, value in requests.items() if value]
     return f"it requests {', '.join(amounts)}" if amounts else ""
 
 

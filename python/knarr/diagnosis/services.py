@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object
 from knarr.client.resources import (
     DAEMON_SETS,
@@ -21,7 +21,7 @@ from knarr.diagnosis.objects import at, name_of, namespace_of, ref_of, title
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.report import Severity
-from knarr.diagnosis.wording import counted, listed, share
+from knarr.diagnosis.wording import format_count, format_fraction, format_names
 from knarr.pods import selects
 from knarr.values import selector_text
 
@@ -52,7 +52,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
         return Verdict(f"it is a DNS alias of {spec['externalName']}, which was not looked up", conclusive=False)
     causes = await _load_balancer(inquiry, service)
     ready = await ready_endpoints(inquiry, service)
-    summary = "its endpoints cannot be read" if ready is None else f"it has {counted(ready, 'ready endpoint')}"
+    summary = "its endpoints cannot be read" if ready is None else f"it has {format_count(ready, 'ready endpoint')}"
     if not spec.get("selector"):
         if (where.namespace, where.name) in _SYSTEM_SERVICES:
             return Verdict(summary, causes, conclusive=bool(ready))
@@ -72,7 +72,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
             inquiry.cause(severity, "NoEndpoints", f"{title(service)} has no ready endpoint", where, hint=hint)
         )
     if pods:
-        summary = share(sum(pod.ready for pod in pods), len(pods), "selected pod", "ready")
+        summary = format_fraction(sum(pod.ready for pod in pods), len(pods), "selected pod", "ready")
     return Verdict(summary if causes else f"{summary} (no connection was tried)", causes)
 
 
@@ -90,7 +90,7 @@ async def _no_pods(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[
                 hint = "scale it up" if item["spec"].get("replicas") == 0 else ""
                 return [inquiry.cause("error", "NoEndpoints", text, where, evidence, hint=hint)]
     if ended:
-        text, evidence = f"{title(service)} selects only pods that have ended", listed(pod.name for pod in ended)
+        text, evidence = f"{title(service)} selects only pods that have ended", format_names(pod.name for pod in ended)
         return [inquiry.cause("error", "NoEndpoints", text, where, evidence, hint="create them again")]
     pods, details, guess = await inquiry.reader.pods(where.namespace, {}) or (), [], ""
     for key, value in selector["matchLabels"].items():
@@ -98,8 +98,8 @@ async def _no_pods(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[
         if not values:
             details.append(f"no pod in the namespace has the label {key}")
         elif value not in values:
-            details.append(f"the pods in the namespace have {listed(f'{key}={each}' for each in values)}")
-            guess = guess or nearest(value, values)
+            details.append(f"the pods in the namespace have {format_names(f'{key}={each}' for each in values)}")
+            guess = guess or did_you_mean(value, values)
     text = f"the selector {selector_text(selector)} of {title(service)} matches no pod"
     details = details or ["each label is on some pod, but no pod has all of them"]
     hint = f"correct the selector or the pods' labels{guess}"
@@ -110,7 +110,7 @@ def _port_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cau
     """Check the target ports. Pods must declare named ports but not numbered ones, so those may be fine."""
     declared = sorted({port for pod in pods for port in pod.ports})
     ports = [f"{number}/{protocol}{f' ({name})' if name else ''}" for name, number, protocol in declared]
-    evidence = f"its pods declare {listed(ports)}" if ports else "its pods declare no ports"
+    evidence = f"its pods declare {format_names(ports)}" if ports else "its pods declare no ports"
     causes = []
     for port in service["spec"].get("ports") or () if pods else ():
         target, protocol = port["targetPort"], port["protocol"]
@@ -150,7 +150,7 @@ async def backend_causes(inquiry: Inquiry, namespace: str, name: str, port: int 
         port not in (each["port"], each.get("name")) for each in ports
     ):
         known = [f"{each['port']} ({each['name']})" if each.get("name") else str(each["port"]) for each in ports]
-        evidence, text = f"its ports are {listed(known)}" if known else "", f"{title(service)} has no port {port}"
+        evidence, text = f"its ports are {format_names(known)}" if known else "", f"{title(service)} has no port {port}"
         return [
             inquiry.cause("error", "MissingPort", text, ref_of(service), use, evidence, hint="use one of its ports")
         ]
@@ -171,7 +171,9 @@ async def check_ingress(inquiry: Inquiry, ingress: Object) -> Verdict:
     summary = "not all of its routes work" if has_error(causes) else "it has no address"
     if addresses := at(ingress, "status", "loadBalancer", "ingress"):
         if not has_error(causes):
-            summary = f"it has the address {listed(each.get('ip') or each.get('hostname', '') for each in addresses)}"
+            summary = (
+                f"it has the address {format_names(each.get('ip') or each.get('hostname', '') for each in addresses)}"
+            )
         return Verdict(summary if causes else f"{summary} (no request was sent)", causes)
     evidence = "it names no IngressClass"
     if name := spec.get("ingressClassName"):

@@ -12,7 +12,7 @@ from knarr.client.resources import PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.objects import at, condition, explanation, name_of, ref_of, title
 from knarr.diagnosis.reader import MISSING
-from knarr.diagnosis.wording import listed
+from knarr.diagnosis.wording import format_names
 
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
@@ -49,7 +49,7 @@ async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
         )
     storage_class = await reader.get(STORAGE_CLASSES, class_name) if class_name and not volume else None
     if storage_class is MISSING:
-        names = listed(map(name_of, await reader.objects(STORAGE_CLASSES) or ()))
+        names = format_names(map(name_of, await reader.objects(STORAGE_CLASSES) or ()))
         evidence = f"{title(claim)} requests it, and is not bound", f"the cluster has {names}" if names else ""
         hint = "create the class, or create the claim again with another one"
         return inquiry.missing(STORAGE_CLASSES, str(class_name), "", *evidence, hint=hint)
@@ -75,7 +75,7 @@ async def _unbound(inquiry: Inquiry, claim: Object) -> Cause | None:
     if volume or (class_name and storage_class is None):
         return inquiry.cause(inquiry.waiting(created, REACTION_SECONDS), "ClaimUnbound", text, where, latest)
     is_certain = any(each.reason == "FailedBinding" or each.message.endswith(_NO_PROVISIONER) for each in events)
-    needs = f"{at(spec, 'resources', 'requests', 'storage')}, {listed(spec['accessModes'])}"
+    needs = f"{at(spec, 'resources', 'requests', 'storage')}, {format_names(spec['accessModes'])}"
     source = f"its class {class_name} creates no volumes" if class_name else "it has no StorageClass"
     return inquiry.cause(
         "error" if is_certain else inquiry.waiting(created, REACTION_SECONDS, "error"),

@@ -14,13 +14,13 @@ _BYTE_UNITS: Final = (("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10))
 
 def printable(text: str) -> str:
     """One line of limited length. Colors are removed, and other control characters are written as escapes."""
-    text = shortened(_COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    "), _TEXT_MAX)
+    text = shorten(_COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    "), _TEXT_MAX)
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
 
 
-def shortened(text: str, length_max: int) -> str:
+def shorten(text: str, length_max: int) -> str:
     """Leaves out the middle, because an error's cause is at its end."""
     return text if len(text) <= length_max else f"{text[: length_max // 2]} ... {text[-length_max // 2 :]}"
 
@@ -34,7 +34,7 @@ def command(template: str, *names: str) -> str:
     return template.format(*(name if _PLAIN_NAME.fullmatch(name) else "NAME" for name in names))
 
 
-def counted(count: int, noun: str) -> str:
+def format_count(count: int, noun: str) -> str:
     """`1 pod`, `1,200 pods`"""
     if count == 1:
         return f"1 {noun}"
@@ -43,21 +43,21 @@ def counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'es' if noun.endswith(('s', 'x', 'ch')) else 's'}"
 
 
-def share(part: int, total: int, noun: str, state: str) -> str:
+def format_fraction(part: int, total: int, noun: str, state: str) -> str:
     """`1 of 3 pods is ready`"""
     if total == 1:
         return f"its {noun} is {'' if part else 'not '}{state}"
-    return f"{part:,} of {counted(total, noun)} {'is' if part == 1 else 'are'} {state}"
+    return f"{part:,} of {format_count(total, noun)} {'is' if part == 1 else 'are'} {state}"
 
 
-def listed(names: Iterable[str], most: int = 5, total: int = 0) -> str:
+def format_names(names: Iterable[str], most: int = 5, total: int = 0) -> str:
     """`a, b and 3 more`. total: their number, if `names` has only some."""
     known = list(names)
     more = (total or len(known)) - len(known[:most])
     return ", ".join(known[:most]) + (f" and {more:,} more" if more > 0 else "")
 
 
-def amount(resource: str, value: int) -> str:
+def format_quantity(resource: str, value: int) -> str:
     """Format a value from `pod_total`. Bytes are rounded to a tenth of the unit."""
     if resource == "cpu":
         return f"{value}m" if value % 1000 else str(value // 1000)

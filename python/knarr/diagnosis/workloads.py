@@ -20,7 +20,7 @@ from knarr.diagnosis.objects import (
 )
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.rejections import creation_causes
-from knarr.diagnosis.wording import command, counted, share
+from knarr.diagnosis.wording import command, format_count, format_fraction
 from knarr.values import selector_text
 
 
@@ -50,7 +50,7 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
     old = status.get("replicas", 0) - updated
     summary = _replicas(available, desired, "available")
     if old > 0:
-        summary += f"; the rollout is not finished: {counted(old, 'replica')} of an earlier revision left"
+        summary += f"; the rollout is not finished: {format_count(old, 'replica')} of an earlier revision left"
     is_done = available >= desired and updated >= desired and not old
     stalled, target = condition(item, "Progressing", "False"), (name_of(item), namespace_of(item))
     if spec.get("paused"):
@@ -111,12 +111,16 @@ async def check_daemon_set(inquiry: Inquiry, item: Object) -> Verdict:
     is_rolling = at(item, "spec", "updateStrategy", "type") == "RollingUpdate"
     is_updated = not is_rolling or status.get("updatedNumberScheduled", 0) >= desired
     return _verdict(
-        inquiry, item, share(available, desired, "pod", "available"), causes, available >= desired and is_updated
+        inquiry,
+        item,
+        format_fraction(available, desired, "pod", "available"),
+        causes,
+        available >= desired and is_updated,
     )
 
 
 def _replicas(count: int, desired: int, state: str) -> str:
-    return share(min(count, desired), desired, "replica", state) if desired else "it is scaled to 0"
+    return format_fraction(min(count, desired), desired, "replica", state) if desired else "it is scaled to 0"
 
 
 async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
@@ -124,7 +128,7 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
     if failed := [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]:
         pod = failed[-1]
-        text = f"{title(item)} has {counted(len(failed), 'failed pod')}"
+        text = f"{title(item)} has {format_count(len(failed), 'failed pod')}"
         evidence = f"pod {pod.name}: {explanation(json_loads(pod.encoded)['status']) or 'Failed'}"
         hint = command("knarr why pod/{} -n {}", pod.name, pod.namespace) + "; failed pods stay until you delete them"
         causes.append(inquiry.cause("warning", "FailedPods", text, ref_of(item), evidence, hint=hint))

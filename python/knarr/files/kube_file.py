@@ -75,22 +75,22 @@ class KubeFile:
         part: Any = self.value
         for step in steps:
             part = part[step]
-        return self._checked(part, shape, steps)
+        return self._check_value(part, shape, steps)
 
-    def _checked(self, value: Any, shape: object, steps: Steps) -> Any:
+    def _check_value(self, value: Any, shape: object, steps: Steps) -> Any:
         if isinstance(shape, Required):
-            return self._checked(value, shape.shape, steps)
+            return self._check_value(value, shape.shape, steps)
         if isinstance(shape, Unsupported):
             raise self.error(steps, f"is not supported: {shape.why}")
         if isinstance(shape, OneOf):
             if value not in shape.choices:
-                raise self.error(steps, f"must be one of {', '.join(shape.choices)}, not {_shown(value)}")
+                raise self.error(steps, f"must be one of {', '.join(shape.choices)}, not {_format_value(value)}")
         elif isinstance(shape, list):
             self._expect(value, list, steps)
-            return [self._checked(item, shape[0], (*steps, index)) for index, item in enumerate(value)]
+            return [self._check_value(item, shape[0], (*steps, index)) for index, item in enumerate(value)]
         elif isinstance(shape, MapOf):
             self._expect(value, dict, steps)
-            return {key: self._checked(item, shape.shape, (*steps, key)) for key, item in value.items()}
+            return {key: self._check_value(item, shape.shape, (*steps, key)) for key, item in value.items()}
         elif isinstance(shape, dict):
             return self._fields(value, shape, steps)
         elif shape is not object:
@@ -107,12 +107,12 @@ class KubeFile:
         for name, inner in shape.items():
             if isinstance(inner, Required) and given.get(name) in (None, "", []):
                 raise self.error((*steps, name), "is required")
-        return {name: self._checked(item, shape[name], (*steps, name)) for name, item in given.items()}
+        return {name: self._check_value(item, shape[name], (*steps, name)) for name, item in given.items()}
 
     def _expect(self, value: Any, expected: type, steps: Steps) -> None:
         if not isinstance(value, expected) or (expected is int and isinstance(value, bool)):
             quotes = "; put it in quotes" if expected is str and isinstance(value, int | float) else ""
-            raise self.error(steps, f"must be {_TYPE_NAMES[expected]}, not {_shown(value)}{quotes}")
+            raise self.error(steps, f"must be {_TYPE_NAMES[expected]}, not {_format_value(value)}{quotes}")
 
 
 def read(path: str, kind: str, api_versions: Sequence[str], shape: Mapping[str, object]) -> KubeFile:
@@ -129,7 +129,7 @@ def read(path: str, kind: str, api_versions: Sequence[str], shape: Mapping[str, 
     # Checked first: in a file of another kind, all other fields are unknown.
     for name, choices in (("kind", (kind,)), ("apiVersion", api_versions)):
         if file.value.get(name) not in choices:
-            found = f", not {_shown(file.value[name])}" if name in file.value else ""
+            found = f", not {_format_value(file.value[name])}" if name in file.value else ""
             raise file.error((name,), f"must be {' or '.join(choices)}{found}")
     file.value = file.check((), {"apiVersion": str, "kind": str, **shape})
     return file
@@ -165,7 +165,7 @@ def _suggestion(name: str, known: list[str]) -> str:
     return f"did you mean {similar[0]}?" if similar else f"the fields here are {', '.join(known)}"
 
 
-def _shown(value: Any) -> str:
+def _format_value(value: Any) -> str:
     if isinstance(value, list | dict):
         return _TYPE_NAMES[list if isinstance(value, list) else dict]
     return json.dumps(value)

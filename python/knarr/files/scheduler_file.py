@@ -40,11 +40,11 @@ def configured(
     try:
         return create(json.dumps(fields, ensure_ascii=False).encode())
     except ValueError as error:
-        lines = (f"{path}, {_located(roots[0], problem)}" for problem in str(error).splitlines())
+        lines = (f"{path}, {_to_file_error(roots[0], problem)}" for problem in str(error).splitlines())
         raise ValueError("\n".join(lines)) from None
 
 
-def _located(root: YamlNode, problem: str) -> FileError:
+def _to_file_error(root: YamlNode, problem: str) -> FileError:
     """Add the line number to a problem such as `profiles[0].plugins: ...`."""
     problem = _NOT_A_WEIGHT.sub(r"\1: must be a whole number, without quotes", problem)
     return FileError(root.line_of(steps_of(problem)), problem)

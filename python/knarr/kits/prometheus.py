@@ -58,7 +58,7 @@ class _Metric:
             values = ("",) * len(values)
         return self._series.setdefault(values, [0] * self._size)
 
-    def _each(self) -> Iterator[tuple[dict[str, str], list[float]]]:
+    def _all_series(self) -> Iterator[tuple[dict[str, str], list[float]]]:
         for values, numbers in sorted(self._series.copy().items()):  # other threads may record meanwhile
             yield dict(zip(self._labels, values, strict=True)), numbers.copy()
 
@@ -75,7 +75,9 @@ class Counter(_Metric):
         self._numbers(values)[0] += 1
 
     def family(self) -> Family:
-        return Family(self._name, "counter", self._help, [Sample(labels, count) for labels, (count,) in self._each()])
+        return Family(
+            self._name, "counter", self._help, [Sample(labels, count) for labels, (count,) in self._all_series()]
+        )
 
 
 class Histogram(_Metric):
@@ -102,7 +104,7 @@ class Histogram(_Metric):
     def family(self) -> Family:
         bounds = [*(repr(bound).removesuffix(".0") for bound in self._bounds), "+Inf"]
         samples = []
-        for labels, (*counts, total) in self._each():
+        for labels, (*counts, total) in self._all_series():
             buckets = zip(bounds, accumulate(counts), strict=True)
             samples += [Sample(labels | {"le": bound}, count, suffix="_bucket") for bound, count in buckets]
             samples += [Sample(labels, total, suffix="_sum"), Sample(labels, sum(counts), suffix="_count")]

@@ -19,7 +19,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line, parse
 from knarr.kubectl.session import GLOBAL, Place, Session
 
-Words = Iterable[tuple[str, str]]
+Candidates = Iterable[tuple[str, str]]
 
 _TIMEOUT: Final = "5s"
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
@@ -56,14 +56,14 @@ _ENTRIES: Final = {
 }
 
 
-def answer(
+def complete(
     words: Sequence[str], path: Sequence[str], flags: Sequence[Flag], make: Callable[[Line], Session]
 ) -> tuple[list[tuple[str, str]], bool]:
     """The candidates for the last of `words`, and whether a file name may follow.
     path: the command's name, such as `rollout`, `status`."""
     *before, current = words
     flags = [*flags, *(each for each in GLOBAL if all(own.name != each.name for own in flags))]
-    flag, prefix = _open_flag(flags, before, current)
+    flag, prefix = _pending_flag(flags, before, current)
     if flag is None and current.startswith("-") and "--" not in before:
         return [(f"--{each.name}", each.help) for each in flags if f"--{each.name}".startswith(current)], False
     if flag is not None and flag.name in _FILE_FLAGS:
@@ -80,7 +80,7 @@ def answer(
         return [], False
 
 
-def _open_flag(flags: Sequence[Flag], before: Sequence[str], current: str) -> tuple[Flag | None, str]:
+def _pending_flag(flags: Sequence[Flag], before: Sequence[str], current: str) -> tuple[Flag | None, str]:
     """The flag whose value is being typed, and what stands before the value in the same word."""
     name, equals, _ = current.partition("=")
     if equals and name.startswith("--"):
@@ -90,7 +90,7 @@ def _open_flag(flags: Sequence[Flag], before: Sequence[str], current: str) -> tu
     return next((flag for flag, both in names if last in both and last != "-"), None), ""
 
 
-def _values(session: Session, flag: Flag, line: Line) -> Words:
+def _values(session: Session, flag: Flag, line: Line) -> Candidates:
     match flag.name:
         case "namespace" | "namespaces":
             return _names(session, "namespaces")
@@ -105,7 +105,7 @@ def _values(session: Session, flag: Flag, line: Line) -> Words:
     return []
 
 
-def _words(session: Session, command: str, line: Line, current: str) -> Words:
+def _words(session: Session, command: str, line: Line, current: str) -> Candidates:
     group, _, name = command.partition(" ")
     if group == "config" and name in _ENTRIES:
         return [] if line.words else _entries(session, _ENTRIES[name])
@@ -140,10 +140,10 @@ def _names(session: Session, kind: str, known: Sequence[str] = ()) -> Iterator[t
             yield item["metadata"]["name"], ""
 
 
-def _entries(session: Session, section: str) -> Words:
+def _entries(session: Session, section: str) -> Candidates:
     return [(name, "") for name in sorted(Kubeconfigs(session).sections[section])]
 
 
-def written(found: Words, *, files: bool) -> str:
+def written(found: Candidates, *, files: bool) -> str:
     lines = [f"{word}\t{about}" if about else word for word, about in found]
     return "\n".join([*lines, ":0" if files else ":4"])

@@ -30,7 +30,7 @@ class UsageError(CommandError):
     """The command line makes no sense."""
 
 
-class Unprefixed(CommandError):
+class UnprefixedError(CommandError):
     """kubectl reports it without `error: `."""
 
 
@@ -42,7 +42,7 @@ class Exit(Exception):
         self.code = code
 
 
-class Several(Exception):
+class AggregateError(Exception):
     """The errors of several objects. The command continued after each."""
 
     def __init__(self, errors: Sequence[Exception]) -> None:
@@ -52,21 +52,21 @@ class Several(Exception):
 
 def raise_all(errors: Sequence[Exception]) -> None:
     if errors:
-        raise errors[0] if len(errors) == 1 else Several(errors)
+        raise errors[0] if len(errors) == 1 else AggregateError(errors)
 
 
 def text(error: Exception) -> str:
     """What the user sees. Source: kubectl `pkg/cmd/util/helpers.go`, checkErr."""
-    if isinstance(error, Several):
-        return "".join(f"{_one(each)}\n" for each in error.errors)
+    if isinstance(error, AggregateError):
+        return "".join(f"{_format_error(each)}\n" for each in error.errors)
     if isinstance(error, Invalid):
-        return _invalid(error)
-    said = _one(error)
-    prefixed = isinstance(error, ApiError | Unprefixed) or said.startswith("error: ")
+        return _format_invalid(error)
+    said = _format_error(error)
+    prefixed = isinstance(error, ApiError | UnprefixedError) or said.startswith("error: ")
     return said if prefixed else f"error: {said}"
 
 
-def _one(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     match error:
         case ConnectionFailed() if "connection refused" in error.message:
             server = error.message.partition("://")[2] or error.message
@@ -93,7 +93,7 @@ def open_failure(error: OSError) -> str:
     return f"open {error.filename}: {(error.strerror or '').lower()}"
 
 
-def _invalid(error: Invalid) -> str:
+def _format_invalid(error: Invalid) -> str:
     details = error.details
     if not details:
         return f"The request is invalid: {error.message}" if error.message else "The request is invalid"

@@ -130,7 +130,7 @@ class Line:
     def after_dash(self) -> list[str]:
         return [] if self.dash is None else self.words[self.dash :]
 
-    def misused(self, why: str) -> UsageError:
+    def usage_error(self, why: str) -> UsageError:
         """The error for a line that makes no sense. It points to the command's help."""
         return UsageError(f"{why}\nSee '{self.command} -h' for help and examples")
 

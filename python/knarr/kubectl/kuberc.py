@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from knarr.files.documents import check_types, documents
-from knarr.kubectl.errors import Unprefixed
+from knarr.kubectl.errors import UnprefixedError
 from knarr.kubectl.flags import Flag, Line
 
 Options = Sequence[tuple[str, str]]
@@ -46,7 +46,7 @@ class Preferences(NamedTuple):
 def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
     """Read the file that applies to a command line. A mistake in the default file is only a warning, unless `quiet`.
     Raises CommandError, OSError."""
-    named, variable = _named(arguments), os.environ.get("KUBERC", "")
+    named, variable = _kuberc_flag(arguments), os.environ.get("KUBERC", "")
     if os.environ.get("KUBECTL_KUBERC", "").lower() == "false" or variable == "off":
         if named:
             raise _failure(
@@ -64,11 +64,11 @@ def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
         return Preferences()
 
 
-def _failure(reason: str) -> Unprefixed:
-    return Unprefixed(f"error occurred while applying preferences {reason}")
+def _failure(reason: str) -> UnprefixedError:
+    return UnprefixedError(f"error occurred while applying preferences {reason}")
 
 
-def _named(arguments: Sequence[str]) -> str:
+def _kuberc_flag(arguments: Sequence[str]) -> str:
     """The value of --kuberc, which is needed before the command and its flags are known."""
     for word, following in pairwise([*takewhile(lambda word: word != "--", arguments), ""]):
         name, equals, value = word.partition("=")

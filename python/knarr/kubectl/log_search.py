@@ -14,7 +14,7 @@ from knarr.kubectl.remote.streams import put
 from knarr.kubectl.session import Session
 from knarr.logs.query import COMPONENTS, LogQuery
 
-#: Each of them turns the command into a search.
+#: Any of these flags turns the command into a search.
 SEARCH_FLAGS: Final = (
     Flag("history", "Search the stored logs, also of pods that no longer exist.", default=False),
     Flag("grep", "Search for lines that match this regular expression (RE2)."),

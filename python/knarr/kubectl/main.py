@@ -18,7 +18,7 @@ from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.kubectl import commands, kuberc, plugins
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, Exit, Several, UsageError, text
+from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, text
 from knarr.kubectl.flags import Flag, parse
 from knarr.kubectl.help import KUBECTL_ORDER, explain, suggestions
 from knarr.kubectl.session import GLOBAL, Fallback, Session
@@ -83,7 +83,7 @@ def main(
         return 0
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
-    except (CommandError, InputError, ApiError, ConfigError, Several, OSError) as error:
+    except (CommandError, InputError, ApiError, ConfigError, AggregateError, OSError) as error:
         sys.stdout.flush()
         said = text(error)
         print(said, end="" if said.endswith("\n") else "\n", file=sys.stderr)
@@ -95,13 +95,13 @@ def _run(arguments: list[str], program: str, fallback: Fallback) -> None:
         arguments = [*arguments[1:], "--help"]
     preferences = kuberc.load(arguments)
     alias = _expand_alias(arguments, preferences)
-    names_, command, package = _taken(arguments)
+    names_, command, package = _pop_command(arguments)
     path = [program, *names_]
     unknown = _command_at(arguments, package, command.flags if command else ())
     if names_ in ([], ["create"]) and unknown == 0:
         plugins.run([*names_, *arguments])
     if package is not None and unknown is not None and (command is None or command.run is None):
-        raise _unknown(arguments[unknown], path, package)
+        raise _unknown_command(arguments[unknown], path, package)
     if command is None or command.run is None:
         wanted = not arguments or any(word in ("-h", "--help") for word in arguments)
         if not wanted:
@@ -131,7 +131,7 @@ def _expand_alias(arguments: list[str], preferences: kuberc.Preferences) -> kube
     at = _command_at(arguments, commands) if preferences.aliases else None
     if at is None or arguments[at] in names() or (alias := preferences.aliases.get(arguments[at])) is None:
         return None
-    if not _taken(alias.command.split())[0]:
+    if not _pop_command(alias.command.split())[0]:
         raise UsageError(f'command "{alias.command}" not found to set alias "{arguments[at]}"')
     arguments[at:] = [*alias.command.split(), *alias.before, *arguments[at + 1 :], *alias.after]
     return alias
@@ -143,12 +143,12 @@ def _defaults(preferences: kuberc.Preferences, path: list[str]) -> kuberc.Option
         words = command.split()
         if not {*words[:1]} & {*names()}:
             print(f'Warning: command "{command}" not found to set kuberc override', file=sys.stderr)
-        elif words[0] == path[0] and _taken(words)[0] == path:
+        elif words[0] == path[0] and _pop_command(words)[0] == path:
             options += defaults
     return options
 
 
-def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType | None]:
+def _pop_command(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType | None]:
     """Take the words of the command out of the arguments: `rollout`, `status`. Also returns the package with its own
     commands, if it may have some."""
     package: ModuleType | None = commands
@@ -166,22 +166,22 @@ def _taken(arguments: list[str]) -> tuple[list[str], Command | None, ModuleType 
 
 def _complete(arguments: list[str], program: str, fallback: Fallback, others: Mapping[str, str]) -> None:
     """Print what may follow. The last word is not complete yet."""
-    from knarr.kubectl.completion import answer, written
+    from knarr.kubectl.completion import complete, written
 
     *before, current = arguments or [""]
-    path, command, package = _taken(before)
+    path, command, package = _pop_command(before)
     found: list[tuple[str, str]] = []
     files = False
     flags = command.flags if command else ()
     if package is not None and _command_at([*before, current], package, flags) == len(before):
-        known = {name: _about(package, name) for name in names(package)} | ({} if path else dict(others))
+        known = {name: _summary(package, name) for name in names(package)} | ({} if path else dict(others))
         found = [(name, known[name]) for name in sorted(known) if name.startswith(current)]
     if not found:
-        found, files = answer([*before, current], path, flags, lambda line: Session(line.flags, program, fallback))
+        found, files = complete([*before, current], path, flags, lambda line: Session(line.flags, program, fallback))
     print(written(found, files=files))
 
 
-def _about(package: ModuleType, name: str) -> str:
+def _summary(package: ModuleType, name: str) -> str:
     help_: str = _module(package, name).COMMAND.help
     return help_.partition(". ")[0].rstrip(".")
 
@@ -221,7 +221,7 @@ def _module(package: ModuleType, name: str) -> ModuleType:
     return importlib.import_module(f"{package.__name__}.{_module_names(package)[name]}")
 
 
-def _unknown(word: str, path: list[str], package: ModuleType) -> UsageError:
+def _unknown_command(word: str, path: list[str], package: ModuleType) -> UsageError:
     if len(path) > 1:
         return UsageError(f"unknown command \"{word}\"\nSee '{' '.join(path)} -h' for help and examples")
     near = sorted(suggestions(word, names(package)), key=KUBECTL_ORDER.index)
@@ -231,4 +231,4 @@ def _unknown(word: str, path: list[str], package: ModuleType) -> UsageError:
 
 
 def _explain(path: list[str], command: Command | None, package: ModuleType | None) -> None:
-    print(explain(path, command, {name: _about(package, name) for name in names(package)} if package else {}))
+    print(explain(path, command, {name: _summary(package, name) for name in names(package)} if package else {}))

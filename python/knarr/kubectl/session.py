@@ -12,15 +12,15 @@ from math import ceil
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from knarr.client.discovery import Served, discover, named
+from knarr.client.discovery import Served, discover, find_by_name
 from knarr.client.errors import ApiError, of_status
 from knarr.client.http import PATCH_TYPES, HttpClient
-from knarr.client.impersonation import impersonating
+from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
 from knarr.client.kubeconfig_file import read
 from knarr.client.wire import Blocking, Wire, each, finish, lines
 from knarr.kits.objects import Object as Object
-from knarr.kubectl.errors import CommandError, Unprefixed
+from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.values import duration_seconds
 
@@ -141,7 +141,7 @@ class Session:
             server_name=flags.tls_server_name or found.server_name,
             insecure=flags.insecure_skip_tls_verify or found.insecure,
             ca=b"" if flags.insecure_skip_tls_verify else found.ca,
-            headers=impersonating(found.headers, flags.as_, flags.as_uid, flags.as_group),
+            headers=with_impersonation(found.headers, flags.as_, flags.as_uid, flags.as_group),
         )
 
     def _check_flags_of_kubeconfig(self) -> None:
@@ -151,7 +151,7 @@ class Session:
             raise CommandError(f"stat {file}: no such file or directory")
         entries = (entry for path in self.kubeconfigs if path.exists() for entry in read(path).get("contexts") or ())
         if context and all(entry.get("name") != context for entry in entries):
-            raise Unprefixed(f"Error in configuration: context was not found for specified context: {context}")
+            raise UnprefixedError(f"Error in configuration: context was not found for specified context: {context}")
 
     def _global(self, name: str) -> Any:
         """The value of a global flag. A command's own flag may hide it, as in `create rolebinding --user`."""
@@ -280,7 +280,7 @@ class Session:
 
     def kind(self, word: str) -> Served:
         """`pods`, `po`, `Deployment`, `deployments.v1.apps`. Raises CommandError."""
-        found = named(self.served, word)
+        found = find_by_name(self.served, word)
         if found is None:
             raise CommandError(f'the server doesn\'t have a resource type "{word.partition(".")[0]}"')
         return found
@@ -288,7 +288,7 @@ class Session:
     def kind_of(self, item: Object, source: str = "") -> Served:
         """The resource of an object. Raises CommandError."""
         version, kind = item.get("apiVersion") or "", item.get("kind") or ""
-        found = named(self.served, f"{version}/{kind}")
+        found = find_by_name(self.served, f"{version}/{kind}")
         if found is None:
             where = f'resource mapping not found for name: "{(item.get("metadata") or {}).get("name") or ""}" '
             where += f'namespace: "{(item.get("metadata") or {}).get("namespace") or ""}" from "{source}": '

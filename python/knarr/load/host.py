@@ -16,10 +16,10 @@ from urllib.parse import urlsplit
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
 
-_FILES: Final = 128  # files that a run has open besides its connections
+_RESERVED_FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS: Final = 100  # requests and watches per connection
-_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
-_FULL: Final = 0.95  # of all cores
+_FILE_LIMIT_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
+_CPU_SATURATION: Final = 0.95  # of all cores
 _LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
 
 
@@ -57,46 +57,46 @@ def _local_addresses(proc: Path) -> set[str]:
     return found
 
 
-def connections(nodes: int, watches: int, others: int) -> int:
+def connection_budget(nodes: int, watches: int, others: int) -> int:
     """How many connections the nodes may use: one each or, if not enough files may be open, fewer shared ones. watches:
     per node. others: additional watches. Raises the limit of open files as far as possible, and Refusal if that is not
     enough."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     least = -(-nodes * (watches + 1) // _STREAMS)
-    needed = _FILES + least + others // _STREAMS
+    needed = _RESERVED_FILES + least + others // _STREAMS
     if hard != resource.RLIM_INFINITY:
         if hard < needed:
             hint = f"use ulimit -n {needed}, or fewer nodes or watches"
             raise Refusal(f"this run needs {needed} open files, but the limit is {hard}", hint)
         if soft < hard:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        free = hard - _FILES - others // _STREAMS
+        free = hard - _RESERVED_FILES - others // _STREAMS
     else:
         free = nodes
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed + nodes), hard))
-    return max(1, least, min(nodes, int(free * _SHARE)))
+    return max(1, least, min(nodes, int(free * _FILE_LIMIT_SHARE)))
 
 
 class Usage:
     """The harness's own CPU time and the machine's, since this object was created."""
 
     def __init__(self) -> None:
-        self._began = self._now()
+        self._began = self._sample()
 
     @staticmethod
-    def _now() -> tuple[float, float, float]:
+    def _sample() -> tuple[float, float, float]:
         """Seconds: wall-clock time, CPU time of this process, busy time of the whole machine."""
         fields = [int(field) for field in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:8]]
         busy = sum(fields) - fields[3] - fields[4]  # idle, iowait
         return time.monotonic(), time.process_time(), busy / os.sysconf("SC_CLK_TCK")
 
-    def so_far(self) -> dict[str, Any]:
+    def summarize(self) -> dict[str, Any]:
         """cores: how many the harness used; share: its part of the CPU time on this machine; tired: no core was free,
         so latencies include delays of the harness."""
-        wall, own, machine = (now - then for now, then in zip(self._now(), self._began, strict=True))
+        wall, own, machine = (now - then for now, then in zip(self._sample(), self._began, strict=True))
         return {
             "cores": round(own / wall, 2),
             "of": os.cpu_count(),
             "share": round(min(1.0, own / max(machine, own, 0.01)), 2),
-            "tired": machine / wall > _FULL * (os.cpu_count() or 1),
+            "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),
         }

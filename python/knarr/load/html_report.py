@@ -40,7 +40,7 @@ def page(result: Result) -> str:
     if result["processes"]:
         head = ("Process", "CPU", "Cores", "Most cores", "Most memory")
         parts += [
-            f"<h2>Processes</h2>{_table([head, *map(report.used, result['processes'])])}",
+            f"<h2>Processes</h2>{_table([head, *map(report.usage_cells, result['processes'])])}",
             *_usage_plots([result]),
         ]
     if result["served"]:

@@ -8,9 +8,9 @@ from typing import Any, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 from knarr.cluster.refusal import Refusal
-from knarr.load.processes import KNOWN, Found, address_of, control_plane, listener, role_of
+from knarr.load.processes import KNOWN_ROLES, RoleProcess, address_of, control_plane, listener, role_of
 
 LEADER: Final = "leader"
 _MEMBERS: Final = "/knarr/v1/members"
@@ -35,7 +35,7 @@ async def addresses(client: HttpClient) -> list[tuple[str, int]]:
     return found
 
 
-async def find(client: HttpClient, word: str) -> Found:
+async def find(client: HttpClient, word: str) -> RoleProcess:
     """The process with that role, or the API server of the leader. Raises Refusal."""
     several = await members(client)
     leading = next((each["address"] for each in several if each["leads"]), "")
@@ -44,18 +44,18 @@ async def find(client: HttpClient, word: str) -> Found:
         place = (host.strip("[]"), int(port)) if host and len(several) > 1 else address_of(client.connection.servers[0])
         pid = await asyncio.to_thread(listener, *place)
         role = role_of(pid) if pid else ""
-        if pid is None or role not in KNOWN:
+        if pid is None or role not in KNOWN_ROLES:
             what = f"process {pid} is not a cluster's server" if pid else "it is not on this machine"
             raise Refusal(f"the leader cannot be killed: {what}", "run this on the servers' machine, as their user")
-        return Found(role, pid)
+        return RoleProcess(role, pid)
     found = await asyncio.to_thread(control_plane, await addresses(client))
-    named = [each for each in found if each.role == word and each.role in KNOWN]
+    named = [each for each in found if each.role == word and each.role in KNOWN_ROLES]
     if not named:
-        roles = sorted({each.role for each in found if each.role in KNOWN})
+        roles = sorted({each.role for each in found if each.role in KNOWN_ROLES})
         hint = (
             f"the processes are {', '.join([LEADER, *roles])}"
             if roles
             else "run this on the servers' machine, as their user"
         )
-        raise Refusal(f"no process {word!r} of this cluster is running here{nearest(word, roles)}", hint)
+        raise Refusal(f"no process {word!r} of this cluster is running here{did_you_mean(word, roles)}", hint)
     return named[0]

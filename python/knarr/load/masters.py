@@ -21,7 +21,7 @@ _PROBE_SECONDS: Final = 5.0
 async def with_all_masters(client: HttpClient, connection: Connection, elsewhere: bool) -> Connection:
     """Add all masters to the connection if several accept its credentials, which a load balancer may prevent.
     elsewhere: include masters on other machines."""
-    listed = await _listed(client)
+    listed = await _list_masters(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]
     allowed = [master for master in each if elsewhere or is_here(master)]
     working = await asyncio.gather(*map(_responds, allowed))
@@ -29,7 +29,7 @@ async def with_all_masters(client: HttpClient, connection: Connection, elsewhere
     return replace(connection, servers=servers) if len(servers) > 1 else connection
 
 
-async def _listed(client: HttpClient) -> list[str]:
+async def _list_masters(client: HttpClient) -> list[str]:
     """knarr's members, or else the endpoints of the Service `kubernetes`. Those lack masters on loopback, and all have
     the leader's port."""
     own = [api_address(member["address"]) for member in await members(client) if member["address"]]

@@ -24,13 +24,13 @@ from knarr.values import merged
 WATCHES: Final = 18
 """The watches of a kubelet and a kube-proxy together, including the one for the node's pods."""
 
-_OWN: Final = "fieldSelector=metadata.name%3D{name}"
-_KINDS: Final = (
+_OWN_NAME_SELECTOR: Final = "fieldSelector=metadata.name%3D{name}"
+_KUBELET_WATCHES: Final = (
     ("services", ""),
     ("endpointslices", ""),
-    ("nodes", _OWN),
+    ("nodes", _OWN_NAME_SELECTOR),
     ("services", ""),  # kubelet and kube-proxy each have their own
-    ("nodes", _OWN),
+    ("nodes", _OWN_NAME_SELECTOR),
     ("csidrivers", ""),
     ("runtimeclasses", ""),
     ("servicecidrs", ""),
@@ -43,7 +43,7 @@ AGENT_WATCHES: Final = (
     "/api/v1/services",
     "/apis/discovery.k8s.io/v1/endpointslices",
     "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3Dkubernetes",
-    f"/api/v1/nodes?{_OWN}",
+    f"/api/v1/nodes?{_OWN_NAME_SELECTOR}",
     "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses",
     "/api/v1/namespaces",
     "/api/v1/namespaces?fieldSelector=metadata.name%3Dkube-system",
@@ -117,7 +117,7 @@ class HollowNodes:
     async def _paths(self) -> AsyncIterator[str]:
         """The paths that a node watches in addition to its pods: the wanted number, of served kinds."""
         kinds, left = Kinds(self._client, ""), self._watches - 1
-        for word, selector in _KINDS[:left]:
+        for word, selector in _KUBELET_WATCHES[:left]:
             try:
                 path = (await kinds.find(word)).resource.path()
             except (InputError, ApiError):
@@ -148,7 +148,9 @@ class HollowNodes:
         number. Raises ApiError."""
         first = self.count + 1
         self.count += count
-        made = merged(merged(_plain(f"{self.prefix}$N", self._labels), _AGENT if self._agent else {}), node or {})
+        made = merged(
+            merged(_default_node(f"{self.prefix}$N", self._labels), _AGENT if self._agent else {}), node or {}
+        )
         made["status"].setdefault("allocatable", made["status"]["capacity"])
         await self._client.wire.do(self.running.add, json.dumps(made), first, count)
         return [f"{self.prefix}{number}" for number in range(first, first + count)]
@@ -159,7 +161,7 @@ class HollowNodes:
         await self._client.wire.do(self.running.renew)
 
 
-def _plain(name: str, labels: Mapping[str, str]) -> Object:
+def _default_node(name: str, labels: Mapping[str, str]) -> Object:
     now = format_time(clock.now())
     good = {"status": "True", "reason": "KubeletReady", "message": "this node runs no containers"}
     return {

@@ -9,10 +9,10 @@ from knarr import _core
 from knarr.load.slo import FAILED, Call, Recorder
 
 _START: Final = Call("start", "pods")
-_LATE: Final = 5.0  # seconds; a pod that has waited for less than this when the run ends is not judged
+_LATE_SECONDS: Final = 5.0  # seconds; a pod that has waited for less than this when the run ends is not judged
 
 
-class Starts:
+class StartupTracker:
     """The time until a pod is Ready. It starts when its creation is sent or, if a controller creates it, when the watch
     first shows it. given: the configured start time of hollow nodes in seconds, which is subtracted."""
 
@@ -31,7 +31,7 @@ class Starts:
         elif (ready := self._early.pop(key)) is not None:
             self._add(at, ready)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Process the events of the watch."""
         now = time.monotonic()
         for key, owned, shown, ready in self._track.starts():
@@ -43,8 +43,8 @@ class Starts:
 
     def end(self) -> int:
         """The run ends: pods that have waited too long count as failed. Returns how many are still waiting."""
-        self.look()
-        late = time.monotonic() - _LATE - self._given
+        self.poll()
+        late = time.monotonic() - _LATE_SECONDS - self._given
         waiting = [time.monotonic() - shown for _, owned, shown in self._track.waiting() if owned]
         for began in [*self._sent.values(), *waiting]:
             if began < late:

@@ -23,8 +23,8 @@ _TICKS: Final = os.sysconf("SC_CLK_TCK")
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
 _KUBERNETES: Final = ("kube-apiserver", "etcd", "kube-controller-manager", "kube-scheduler")
 _KNARR: Final = ("server", "controllers", "agent")
-KNOWN: Final = (*_KNARR, *_KUBERNETES)
-_LISTENS: Final = "0A"
+KNOWN_ROLES: Final = (*_KNARR, *_KUBERNETES)
+_TCP_LISTEN: Final = "0A"
 _MIB: Final = 1 << 20
 _SAMPLE_SECONDS_MIN: Final = 0.2  # the kernel counts CPU time in ticks, so a shorter sample is mostly noise
 _CONNECT_SECONDS: Final = 2.0
@@ -32,7 +32,7 @@ _CONNECT_SECONDS: Final = 2.0
 Endpoint = tuple[IPv4Address | IPv6Address, int]
 
 
-class Found(NamedTuple):
+class RoleProcess(NamedTuple):
     """A control plane process."""
 
     role: str  # `server`, `kube-apiserver` etc.; the name of the program for an unknown one
@@ -73,7 +73,7 @@ def _link(pid: int, name: str) -> str:
     return os.readlink(_PROC / str(pid) / name)
 
 
-def _numbers() -> Iterator[int]:
+def _pids() -> Iterator[int]:
     return (int(each.name) for each in _PROC.glob("[0-9]*"))
 
 
@@ -89,7 +89,7 @@ def _sockets(pid: int, port: int | None = None) -> list[_Socket]:
     tables = (table for name in ("tcp", "tcp6") if (table := _PROC / str(pid) / "net" / name).exists())
     rows = (line.split() for table in tables for line in table.read_text().splitlines()[1:])
     return [
-        _Socket(_endpoint(row[1]), _endpoint(row[2]), row[3] == _LISTENS, f"socket:[{row[9]}]")
+        _Socket(_endpoint(row[1]), _endpoint(row[2]), row[3] == _TCP_LISTEN, f"socket:[{row[9]}]")
         for row in rows
         if port is None or row[1].endswith(f":{port:04X}")
     ]
@@ -108,7 +108,7 @@ def _open_files(pid: int) -> set[str]:
 def _namespaces() -> dict[str, list[int]]:
     """The processes that we may inspect, by network namespace."""
     members: dict[str, list[int]] = {}
-    for pid in _numbers():
+    for pid in _pids():
         with suppress(OSError):
             members.setdefault(_link(pid, "ns/net"), []).append(pid)
     return members
@@ -152,7 +152,7 @@ def address_of(url: str) -> tuple[str, int]:
     return str(socket.getaddrinfo(parts.hostname, port, type=socket.SOCK_STREAM)[0][4][0]), port
 
 
-def control_plane(addresses: Iterable[tuple[str, int]]) -> list[Found]:
+def control_plane(addresses: Iterable[tuple[str, int]]) -> list[RoleProcess]:
     """The processes that serve these addresses, and the other processes of their cluster."""
     found: dict[int, str] = {}
     for address, port in addresses:
@@ -161,9 +161,9 @@ def control_plane(addresses: Iterable[tuple[str, int]]) -> list[Found]:
             continue
         with suppress(OSError):
             found[pid] = role_of(pid) or (_PROC / str(pid) / "comm").read_text().strip()
-            if found[pid] in KNOWN:
+            if found[pid] in KNOWN_ROLES:
                 found |= _siblings(pid, _KNARR if found[pid] in _KNARR else _KUBERNETES)
-    return sorted(Found(role, pid) for pid, role in found.items())
+    return sorted(RoleProcess(role, pid) for pid, role in found.items())
 
 
 def _siblings(server: int, roles: Iterable[str]) -> dict[int, str]:
@@ -191,9 +191,9 @@ class Meter:
         """began: from time.monotonic()."""
         self._began = began
         self._last: dict[int, tuple[float, float]] = {}
-        self._rows: dict[Found, dict[str, Any]] = {}
+        self._rows: dict[RoleProcess, dict[str, Any]] = {}
 
-    def look(self, processes: Iterable[Found]) -> bool:
+    def sample(self, processes: Iterable[RoleProcess]) -> bool:
         """Record the current values. Returns whether all processes are alive."""
         now, whole = time.monotonic(), True
         for each in processes:
@@ -205,7 +205,7 @@ class Meter:
             self.add(each, now, (int(fields[11]) + int(fields[12])) / _TICKS, int(fields[21]) * _PAGE)
         return whole
 
-    def add(self, process: Found, now: float, cpu: float, memory: int) -> None:
+    def add(self, process: RoleProcess, now: float, cpu: float, memory: int) -> None:
         """cpu: seconds used since the start. memory: resident bytes."""
         row = self._rows.setdefault(process, {"cpu_seconds": 0.0, "memory_mib": 0.0, "seconds": []})
         before, used = self._last.get(process.pid, (now, cpu))

@@ -14,18 +14,20 @@ from knarr.client.protocol import Resource
 from knarr.client.resources import LEASES, NAMESPACES, NODES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.load.nodes import HollowNodes
-from knarr.load.steps import Say, Steps
+from knarr.load.steps import Reporter, Steps
 
 _LEASE_NAMESPACE: Final = "kube-node-lease"
-_STILL_MAX: Final = 120.0  # the longest time without progress
-_SILENCE_MAX: Final = 30.0  # the longest time without a response
-_LOOK: Final = 0.2
-_TOGETHER: Final = 64
-_TELL: Final = 5.0
+_STALL_SECONDS_MAX: Final = 120.0  # the longest time without progress
+_OUTAGE_SECONDS_MAX: Final = 30.0  # the longest time without a response
+_POLL_SECONDS: Final = 0.2
+_CONCURRENCY: Final = 64
+_PROGRESS_SECONDS: Final = 5.0
 _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 
 
-async def remove(client: HttpClient, steps: Steps, nodes: HollowNodes | None, kinds: set[Resource], say: Say) -> None:
+async def remove(
+    client: HttpClient, steps: Steps, nodes: HollowNodes | None, kinds: set[Resource], say: Reporter
+) -> None:
     """Namespaces first, because the nodes have to terminate their pods. kinds: the cluster-scoped kinds that the run
     created. Raises Refusal with the command to run later."""
     places = [(NAMESPACES, ""), *((kind, "") for kind in sorted(kinds - {NAMESPACES, NODES}, key=str))]
@@ -43,17 +45,17 @@ async def remove(client: HttpClient, steps: Steps, nodes: HollowNodes | None, ki
 async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
     """Uses the core's threads, which is ten times as fast for thousands of objects. Failures are deleted again
     later."""
-    volley = _core.Volley(client.transport, "DELETE", [path], range(1, count + 1), _RATE, together=_TOGETHER)
+    volley = _core.Volley(client.transport, "DELETE", [path], range(1, count + 1), _RATE, together=_CONCURRENCY)
     try:
         while not volley.ended:
-            await asyncio.sleep(_LOOK)
-            if volley.silence > _SILENCE_MAX:
+            await asyncio.sleep(_POLL_SECONDS)
+            if volley.silence > _OUTAGE_SECONDS_MAX:
                 return
     finally:
         volley.cancel()
 
 
-async def _sweep_all(client: HttpClient, steps: Steps, resource: Resource, namespace: str, say: Say) -> None:
+async def _sweep_all(client: HttpClient, steps: Steps, resource: Resource, namespace: str, say: Reporter) -> None:
     answered = moved = told = time.monotonic()
     pods = steps.track(PODS)
     before = (0, 0)
@@ -69,16 +71,16 @@ async def _sweep_all(client: HttpClient, steps: Steps, resource: Resource, names
         now = time.monotonic()
         if (left, pods.there) != before:
             before, moved = (left, pods.there), now
-        if now - moved > _STILL_MAX or now - answered > _SILENCE_MAX:
+        if now - moved > _STALL_SECONDS_MAX or now - answered > _OUTAGE_SECONDS_MAX:
             raise Refusal(
                 f"the objects of this run could not be removed: {why}",
                 f"run this later: kubectl delete namespaces,nodes -l {steps.selector}; "
                 f"kubectl delete leases -n {_LEASE_NAMESPACE} -l {steps.selector}",
             )
-        if now - told > _TELL:
+        if now - told > _PROGRESS_SECONDS:
             told = now
             say(f"removing: {why}, {pods.there} pods in all")
-        await asyncio.sleep(_LOOK)
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 async def _sweep(client: HttpClient, selector: str, resource: Resource, namespace: str) -> int:
@@ -86,8 +88,10 @@ async def _sweep(client: HttpClient, selector: str, resource: Resource, namespac
     found = await client.list(resource, namespace, label_selector=selector)
     items = found.get("items") or []
     fresh = [item["metadata"]["name"] for item in items if not item["metadata"].get("deletionTimestamp")]
-    for some in range(0, len(fresh), _TOGETHER):
-        await asyncio.gather(*(_delete(client, resource, name, namespace) for name in fresh[some : some + _TOGETHER]))
+    for some in range(0, len(fresh), _CONCURRENCY):
+        await asyncio.gather(
+            *(_delete(client, resource, name, namespace) for name in fresh[some : some + _CONCURRENCY])
+        )
     return len(items)
 
 

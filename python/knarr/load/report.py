@@ -14,7 +14,7 @@ Result = dict[str, Any]
 INTERRUPTED: Final = "interrupted"
 HARNESS: Final = "this harness"
 _TOTAL: Final = "control plane"
-_WORST: Final = 8  # rows of the server's metrics in the text
+_SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
 
 
 def table(rows: Sequence[Sequence[str]]) -> str:
@@ -54,17 +54,19 @@ def text(result: Result) -> str:
     if result["served"]:
         rows = [("BY THE SERVER'S METRICS", "COUNT", "", "P50", "P99", "LIMIT", "LEVEL")]
         # JSON and the HTML page contain all of them; show only the worst here
-        worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_WORST]
+        worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
         for row in worst:
             times = (milliseconds(row["p50_ms"]), milliseconds(row["p99_ms"]))
             rows.append((name(row), str(row["count"]), "", *times, seconds(row["limit_ms"]), level(row)))
         parts.append(table(rows))
     if result["processes"]:
-        parts.append(table([("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY"), *map(used, result["processes"])]))
+        parts.append(
+            table([("PROCESS", "CPU", "CORES", "MOST CORES", "MOST MEMORY"), *map(usage_cells, result["processes"])])
+        )
     return "\n".join(["\n\n".join(parts), "", *remarks(result)])
 
 
-def used(row: dict[str, Any]) -> tuple[str, ...]:
+def usage_cells(row: dict[str, Any]) -> tuple[str, ...]:
     """The resources of a process: CPU seconds, average and maximum cores, memory."""
     took = row.get("metered_seconds") or (row["seconds"][-1][0] - row["seconds"][0][0] if row["seconds"] else 0)
     cores = [each[1] for each in row["seconds"]] or [0.0]

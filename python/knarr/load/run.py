@@ -23,14 +23,14 @@ from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
-from knarr.load.host import Usage, connections
+from knarr.load.host import Usage, connection_budget
 from knarr.load.masters import with_all_masters
 from knarr.load.nodes import HollowNodes
 from knarr.load.remove import remove
 from knarr.load.report import INTERRUPTED, Result
 from knarr.load.scenario import Churn, Create, List, Scenario, Watch
 from knarr.load.script import Load
-from knarr.load.steps import LABEL, Progress, Say, Steps, TimeUp
+from knarr.load.steps import LABEL, Progress, Reporter, Steps, WaitTimeout
 from knarr.load.watcher import Watcher
 from knarr.sdk.client import Client
 from knarr.sdk.objects import InputError
@@ -38,28 +38,30 @@ from knarr.values import merged
 
 _NODE: Final = {"status": {"capacity": {"cpu": "256", "memory": "2Ti", "pods": "1000"}}}
 _READY_MAX: Final = 60.0  # maximum seconds without progress, for nodes and for the ServiceAccounts of namespaces
-_LOOK: Final = 0.1
-_TELL: Final = 2.0
+_POLL_SECONDS: Final = 0.1
+_PROGRESS_SECONDS: Final = 2.0
 
 
 async def run(
-    scenario: Scenario, connection: Connection, say: Say, show: Callable[[Result], None], elsewhere: bool = False
+    scenario: Scenario, connection: Connection, say: Reporter, show: Callable[[Result], None], elsewhere: bool = False
 ) -> None:
     """Run a scenario. show: called with the result, in the form of `-o json`, before the run's objects are removed,
     also if a step after the first one has failed. Raises Refusal after everything is removed. SIGINT and SIGTERM end
     the run early. elsewhere: hollow nodes may also use masters on other machines."""
-    watches = sum(step.count for step in scenario.every() if isinstance(step, Watch))
-    shared = connections(scenario.nodes, scenario.watches, watches)
+    watches = sum(step.count for step in scenario.all_steps() if isinstance(step, Watch))
+    shared = connection_budget(scenario.nodes, scenario.watches, watches)
     async with HttpClient(connection, user_agent="knarr-load") as client:
         masters = await with_all_masters(client, connection, elsewhere) if scenario.nodes else connection
         if masters is not connection:
             say(f"the nodes use {len(masters.servers)} masters")
         async with HttpClient(masters, user_agent="knarr-load") as of_nodes:
-            await _Run(scenario, client, of_nodes, shared, say).go(show)
+            await _Run(scenario, client, of_nodes, shared, say).execute(show)
 
 
 class _Run:
-    def __init__(self, scenario: Scenario, client: HttpClient, of_nodes: HttpClient, shared: int, say: Say) -> None:
+    def __init__(
+        self, scenario: Scenario, client: HttpClient, of_nodes: HttpClient, shared: int, say: Reporter
+    ) -> None:
         """The state of one run. of_nodes: the client of the hollow nodes. shared: the number of connections for all
         nodes."""
         self._scenario = scenario
@@ -87,7 +89,7 @@ class _Run:
             )
         self._steps = Steps(client, self._id, self._namespaces, self._nodes, scenario.pod_start, say)
 
-    async def go(self, show: Callable[[Result], None]) -> None:
+    async def execute(self, show: Callable[[Result], None]) -> None:
         version = await self._version()
         kinds = await self._kinds()
         await self._refuse_existing()
@@ -108,11 +110,11 @@ class _Run:
         try:
             await asyncio.wait([work])
             failure = None if work.cancelled() else work.exception()
-            seconds, harness = time.monotonic() - steps.recorder.began, usage.so_far()
-            figures = self._figures()
+            seconds, harness = time.monotonic() - steps.recorder.began, usage.summarize()
+            figures = self._node_statistics()
             await watcher.stop()
             await steps.stop()
-            if watcher.started and (failure is None or isinstance(failure, TimeUp) or steps.moments):
+            if watcher.started and (failure is None or isinstance(failure, WaitTimeout) or steps.moments):
                 times = {
                     "version": version,
                     "began": format_time(began),
@@ -134,10 +136,10 @@ class _Run:
                 loop.remove_signal_handler(number)
         if ended_early:
             raise Refusal("interrupted", "all objects of this run are removed")
-        if failure is not None and not isinstance(failure, TimeUp):
+        if failure is not None and not isinstance(failure, WaitTimeout):
             raise failure
 
-    def _figures(self) -> dict[str, int]:
+    def _node_statistics(self) -> dict[str, int]:
         """The state of the nodes at the end of the run."""
         nodes = self._nodes
         if nodes is None or not nodes.started:
@@ -189,7 +191,7 @@ class _Run:
     async def _kinds(self) -> set[Resource]:
         """Every kind that the scenario refers to."""
         found = set()
-        for step in self._scenario.every():
+        for step in self._scenario.all_steps():
             if isinstance(step, Create | Churn):
                 word = f"{step.object['apiVersion']}/{step.object['kind']}"
             elif isinstance(step, List | Watch):
@@ -220,7 +222,7 @@ class _Run:
     # ---- the run ----
 
     async def _work(self, watcher: Watcher) -> None:
-        telling = asyncio.create_task(self._tell())
+        telling = asyncio.create_task(self._report_progress())
         try:
             try:
                 await self._prepare()
@@ -240,7 +242,7 @@ class _Run:
         async with Client(self._client.connection, namespace=self._namespaces[0]) as client:
             try:
                 await script(Load(self._steps, self._scenario.reader, client))
-            except (Refusal, TimeUp):
+            except (Refusal, WaitTimeout):
                 raise
             except Exception as error:  # noqa: BLE001 - whatever somebody's program raises
                 line = (
@@ -249,9 +251,9 @@ class _Run:
                 message = f"{self._scenario.name}, line {line}: {type(error).__name__}: {error}"
                 raise Refusal(message, "all objects of this run are removed") from None
 
-    async def _tell(self) -> None:
+    async def _report_progress(self) -> None:
         while True:
-            await asyncio.sleep(_TELL)
+            await asyncio.sleep(_PROGRESS_SECONDS)
             for progress in self._steps.progress:
                 if progress.done < progress.total:
                     self._say(progress.text())
@@ -273,7 +275,7 @@ class _Run:
                     if time.monotonic() > end:
                         message = f"namespace {name} got no ServiceAccount 'default'"
                         raise Refusal(message, "check that the cluster's controllers are running") from None
-                    await asyncio.sleep(_LOOK)
+                    await asyncio.sleep(_POLL_SECONDS)
 
     async def _add_nodes(self, nodes: HollowNodes) -> None:
         count, watches = self._scenario.nodes, self._scenario.watches
@@ -283,15 +285,15 @@ class _Run:
         adding = asyncio.create_task(nodes.add(count, merged(merged(_NODE, self._scenario.node), spec)))
         track = self._steps.track(NODES)
         try:
-            await self._until("register nodes", count, lambda: nodes.running.registered, adding)
+            await self._wait_until("register nodes", count, lambda: nodes.running.registered, adding)
             await adding
             track.want([(f"/{nodes.prefix}{number}", 0) for number in range(1, count + 1)])
-            await self._until("wait until the nodes are Ready", count, lambda: count - track.missing("ready"))
-            await self._until("open the nodes' watches", count * watches, lambda: nodes.running.watching)
+            await self._wait_until("wait until the nodes are Ready", count, lambda: count - track.missing("ready"))
+            await self._wait_until("open the nodes' watches", count * watches, lambda: nodes.running.watching)
         finally:
             adding.cancel()
 
-    async def _until(
+    async def _wait_until(
         self, what: str, total: int, done: Callable[[], int], work: asyncio.Task[Any] | None = None
     ) -> None:
         """Return when `done` reaches the total, or `work` has ended. Raises Refusal if there is no more progress."""
@@ -300,7 +302,7 @@ class _Run:
         moved = time.monotonic()
         try:
             while progress.done < total and not (work is not None and work.done()):
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_SECONDS)
                 now = done()
                 if now != progress.done:
                     progress.done, moved = now, time.monotonic()

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
 from knarr.files.own_files import Fields, FileError
@@ -26,8 +26,8 @@ from knarr.load.reading import read
 from knarr.values import duration_seconds
 
 SHIPPED: Final = Path(__file__).with_name("scenarios")
-SCALED: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
-ROLLED: Final = ("Deployment", "StatefulSet", "DaemonSet")
+SCALABLE_KINDS: Final = ("Deployment", "ReplicaSet", "ReplicationController", "StatefulSet")
+ROLLOUT_KINDS: Final = ("Deployment", "StatefulSet", "DaemonSet")
 _MANUAL: Final = "docs/load.md lists steps and fields"
 
 
@@ -137,9 +137,9 @@ class Together:
     steps: tuple[Step, ...]
 
 
-Single = Create | Scale | Rollout | Delete | Churn | List | Watch | Wait | Kill | Fail | Pause
-Step = Single | Together
-_STEPS: Final[dict[str, type[Single]]] = {
+SingleStep = Create | Scale | Rollout | Delete | Churn | List | Watch | Wait | Kill | Fail | Pause
+Step = SingleStep | Together
+_STEPS: Final[dict[str, type[SingleStep]]] = {
     step.word: step for step in (Create, Scale, Rollout, Delete, Churn, List, Watch, Wait, Kill, Fail, Pause)
 }
 
@@ -161,7 +161,7 @@ class Scenario:
     namespace: str | Object = ""  # a name, or the metadata of one
     namespaces: int = 1
 
-    def every(self) -> list[Single]:
+    def all_steps(self) -> list[SingleStep]:
         """All steps, including the individual ones of `together`."""
         return [each for step in self.steps for each in (step.steps if isinstance(step, Together) else (step,))]  # type: ignore[misc]
 
@@ -194,10 +194,10 @@ def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:
     if len(documents) != 1 or not isinstance(documents[0], dict):
         raise Refusal(f"{name} is not a scenario", f"a scenario is a mapping with 'steps'; {_MANUAL}")
     try:
-        top, reader = _top(documents[0], name, given)
+        top, reader = _parse_header(documents[0], name, given)
         if not top.get("steps"):
             raise Refusal(f"{name} has no steps", _MANUAL)
-        with _at(documents[0], "steps"):
+        with _locate_errors(documents[0], "steps"):
             steps = tuple(
                 reader.step(each, f"{name}, step {number}") for number, each in enumerate(top.pop("steps"), 1)
             )
@@ -215,7 +215,7 @@ class _LocatedRefusal(Refusal):
 
 
 @contextmanager
-def _at(fields: Mapping[str, Any], key: str) -> Iterator[None]:
+def _locate_errors(fields: Mapping[str, Any], key: str) -> Iterator[None]:
     """Gives a Refusal the line of this key, if the fields are from a file and it has no line yet."""
     try:
         yield
@@ -225,10 +225,14 @@ def _at(fields: Mapping[str, Any], key: str) -> Iterator[None]:
         raise
 
 
-def _top(fields: Mapping[str, Any], name: str, given: Mapping[str, float | str]) -> tuple[dict[str, Any], Reader]:
+def _parse_header(
+    fields: Mapping[str, Any], name: str, given: Mapping[str, float | str]
+) -> tuple[dict[str, Any], Reader]:
     """The scenario's own fields, and a parser for steps that knows its defaults."""
     own = {field.name for field in dataclasses.fields(Scenario)} - {"name", "reader", "script"}
-    found = _checked(fields, {*own, *_DEFAULTS, "about"}, name) | _checked(dict(given), given, "the command line")
+    found = _validate_fields(fields, {*own, *_DEFAULTS, "about"}, name) | _validate_fields(
+        dict(given), given, "the command line"
+    )
     if found.get("profile") == "agent":
         if "watches" in found:
             raise Refusal("the profile agent has a fixed number of watches", "omit 'watches' and --watches")
@@ -246,7 +250,7 @@ def _script(path: Path, name: str, given: Mapping[str, float | str]) -> Scenario
     function = module.pop("steps", None)
     if not inspect.iscoroutinefunction(function):
         raise Refusal(f"{name} has no steps", f"write them in 'async def steps(load)'; {_MANUAL}")
-    top, reader = _top({key: value for key, value in module.items() if key in _FIELDS}, name, given)
+    top, reader = _parse_header({key: value for key, value in module.items() if key in _FIELDS}, name, given)
     return Scenario(name, reader, script=function, **top)
 
 
@@ -263,7 +267,7 @@ class Reader:
         if not isinstance(given, dict) or len(given) != 1:
             raise Refusal(f"{where} is not a mapping with one key, the step's name", _MANUAL)
         [(word, fields)] = given.items()
-        with _at(given, word):
+        with _locate_errors(given, word):
             return self._step(word, fields, where)
 
     def _step(self, word: str, fields: Any, where: str) -> Step:
@@ -277,11 +281,11 @@ class Reader:
             return Together(tuple(self.step(each, f"{where}.{number}") for number, each in enumerate(fields, 1)))
         if word not in _STEPS:
             known = [*_STEPS, Together.word]
-            raise Refusal(f"{where}: there is no step {word!r}{nearest(str(word), known)}", f"{', '.join(known)}")
+            raise Refusal(f"{where}: there is no step {word!r}{did_you_mean(str(word), known)}", f"{', '.join(known)}")
         where = f"{where} ({word})"
         kind = _STEPS[word]
         known_fields = {field.name: field for field in dataclasses.fields(kind)}
-        found = _checked(fields if fields is not None else {}, known_fields.keys(), where)
+        found = _validate_fields(fields if fields is not None else {}, known_fields.keys(), where)
         for name, field in known_fields.items():
             if name in found or field.default is not dataclasses.MISSING:
                 continue
@@ -290,10 +294,10 @@ class Reader:
             found[name] = self._defaults[name]
             self.used.add(name)
         step = kind(**found)
-        self._refer(step, where)
+        self._check_references(step, where)
         return step
 
-    def _refer(self, step: Single, where: str) -> None:
+    def _check_references(self, step: SingleStep, where: str) -> None:
         if isinstance(step, Create | Churn):
             name = step.object["metadata"]["name"]
             if name in self._made:
@@ -304,22 +308,23 @@ class Reader:
         elif isinstance(step, Scale | Rollout | Delete | Wait):
             if step.of not in self._made:
                 hint = f"'of' is the metadata.name of a template: {', '.join(self._made) or 'create one first'}"
-                raise Refusal(f"{where}: no earlier step creates {step.of!r}{nearest(step.of, self._made)}", hint)
-            able = {Scale: SCALED, Rollout: ROLLED}.get(type(step))
+                raise Refusal(f"{where}: no earlier step creates {step.of!r}{did_you_mean(step.of, self._made)}", hint)
+            able = {Scale: SCALABLE_KINDS, Rollout: ROLLOUT_KINDS}.get(type(step))
             if able is not None and self._made[step.of] not in able:
                 raise Refusal(f"{where}: a {self._made[step.of]} cannot do that", f"these can: {', '.join(able)}")
 
 
-def _checked(given: Any, known: Any, where: str) -> dict[str, Any]:
+def _validate_fields(given: Any, known: Any, where: str) -> dict[str, Any]:
     """The validated fields."""
     if not isinstance(given, dict):
         raise Refusal(f"{where} is not a mapping of fields", _MANUAL)
     found = {}
     for name, value in given.items():
-        with _at(given, name):
+        with _locate_errors(given, name):
             if name not in known:
                 raise Refusal(
-                    f"{where} has no field {name!r}{nearest(str(name), known)}", f"it knows {', '.join(sorted(known))}"
+                    f"{where} has no field {name!r}{did_you_mean(str(name), known)}",
+                    f"it knows {', '.join(sorted(known))}",
                 )
             wanted, accepts = _FIELDS[name]
             value = _number(name, value) if isinstance(value, str) else value
@@ -339,65 +344,65 @@ def _number(name: str, text: str) -> str | float:
     return text
 
 
-def _whole(least: int) -> Callable[[Any], bool]:
+def _integer_at_least(least: int) -> Callable[[Any], bool]:
     return lambda value: isinstance(value, int) and not isinstance(value, bool) and value >= least
 
 
-def _above_zero(value: Any) -> bool:
+def _is_positive(value: Any) -> bool:
     return isinstance(value, int | float) and not isinstance(value, bool) and 0 < value < float("inf")
 
 
-def _text(value: Any) -> bool:
+def _is_text(value: Any) -> bool:
     return isinstance(value, str) and value != ""
 
 
-def _name(value: Any) -> bool:
+def _is_name(value: Any) -> bool:
     return isinstance(value, str) and re.fullmatch(r"[a-z0-9]([-a-z0-9]{0,40}[a-z0-9])?", value) is not None
 
 
-def _manifest(value: Any) -> bool:
+def _is_manifest(value: Any) -> bool:
     return (
         isinstance(value, dict)
-        and _text(value.get("apiVersion"))
-        and _text(value.get("kind"))
+        and _is_text(value.get("apiVersion"))
+        and _is_text(value.get("kind"))
         and isinstance(value.get("metadata"), dict)
-        and _name(value["metadata"].get("name"))
+        and _is_name(value["metadata"].get("name"))
         and "namespace" not in value["metadata"]
     )
 
 
-def _meta(value: Any) -> bool:
+def _is_metadata(value: Any) -> bool:
     if not isinstance(value, dict) or value.keys() - {"name", "labels", "annotations"}:
         return False
-    return "name" not in value or _name(value["name"])
+    return "name" not in value or _is_name(value["name"])
 
 
-_SECONDS: Final = ("a number of seconds greater than 0", _above_zero)
+_SECONDS: Final = ("a number of seconds greater than 0", _is_positive)
 _FIELDS: Final[dict[str, tuple[str, Callable[[Any], bool]]]] = {
-    "about": ("a text", _text),
+    "about": ("a text", _is_text),
     "steps": ("a list", lambda value: isinstance(value, list)),
-    "nodes": ("a whole number, at least 0", _whole(0)),
-    "namespaces": ("a whole number, at least 1", _whole(1)),
+    "nodes": ("a whole number, at least 0", _integer_at_least(0)),
+    "namespaces": ("a whole number, at least 1", _integer_at_least(1)),
     "namespace": (
         "a name in lower case, of at most 42 characters, or metadata with name, labels, annotations",
-        lambda value: _name(value) or _meta(value),
+        lambda value: _is_name(value) or _is_metadata(value),
     ),
     "node": ("a mapping with changes to the default Node", lambda value: isinstance(value, dict)),
-    "watches": ("a whole number, at least 1", _whole(1)),
+    "watches": ("a whole number, at least 1", _integer_at_least(1)),
     "profile": ("'kubelet' or 'agent'", lambda value: value in ("kubelet", "agent")),
-    "renewal": ("a number of seconds, at least 1", lambda value: _above_zero(value) and value >= 1),
-    "process": ("a text", _text),
-    "after": ("a number of seconds, at least 0", lambda value: value == 0 or _above_zero(value)),
-    "pod_start": ("a number of seconds greater than 0", _above_zero),
-    "object": ("a manifest with apiVersion, kind, a short metadata.name and no namespace", _manifest),
-    "count": ("a whole number, at least 1", _whole(1)),
-    "replicas": ("a whole number, at least 0", _whole(0)),
-    "rate": ("a number per second, greater than 0", _above_zero),
+    "renewal": ("a number of seconds, at least 1", lambda value: _is_positive(value) and value >= 1),
+    "process": ("a text", _is_text),
+    "after": ("a number of seconds, at least 0", lambda value: value == 0 or _is_positive(value)),
+    "pod_start": ("a number of seconds greater than 0", _is_positive),
+    "object": ("a manifest with apiVersion, kind, a short metadata.name and no namespace", _is_manifest),
+    "count": ("a whole number, at least 1", _integer_at_least(1)),
+    "replicas": ("a whole number, at least 0", _integer_at_least(0)),
+    "rate": ("a number per second, greater than 0", _is_positive),
     "duration": _SECONDS,
     "lifetime": _SECONDS,
     "timeout": _SECONDS,
-    "of": ("a text", _text),
-    "kind": ("a text", _text),
+    "of": ("a text", _is_text),
+    "kind": ("a text", _is_text),
     "scope": ("'namespace' or 'cluster'", lambda value: value in ("namespace", "cluster")),
     "until": ("'ready', 'bound' or 'gone'", lambda value: value in ("ready", "bound", "gone")),
 }

@@ -16,7 +16,7 @@ from typing import Any
 
 from knarr.client.protocol import Object
 from knarr.load.scenario import Reader
-from knarr.load.steps import Steps, labelled
+from knarr.load.steps import Steps, with_run_label
 from knarr.sdk.client import Client
 
 
@@ -36,4 +36,4 @@ class Load:
 
     def own(self, item: Object) -> Object:
         """The object with the run's label, so that it is removed at the end, and its pods run on the run's nodes."""
-        return labelled(item, self._steps.run, hollow=self._steps.hollow)
+        return with_run_label(item, self._steps.run, hollow=self._steps.hollow)

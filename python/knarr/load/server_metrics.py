@@ -50,7 +50,7 @@ class Metrics:
         self.histograms[Call(verb, resource, scope)][float(labels["le"])] += value
 
 
-async def look(client: HttpClient) -> Metrics | None:
+async def scrape(client: HttpClient) -> Metrics | None:
     """None if the server has no metrics, or refuses access to them."""
     try:
         return Metrics((await client.request("GET", "/metrics", timeout_seconds=10)).decode())

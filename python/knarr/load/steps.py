@@ -31,25 +31,25 @@ from knarr.kits.text.timestamps import format_micro_time
 from knarr.load import scenario as words
 from knarr.load.leader import find as find_process
 from knarr.load.nodes import HollowNodes
-from knarr.load.pod_startup import Starts
+from knarr.load.pod_startup import StartupTracker
 from knarr.load.slo import FAILED, Call, Recorder
 from knarr.sdk.kinds import Kinds
 
 LABEL: Final = "knarr.dev/load"
 _SILENCE_MAX: Final = 10.0  # seconds that a server may be away before the run gives up
 _OUTAGE_MAX: Final = 60.0  # the same once the run itself has caused a fault
-_LOOK: Final = 0.05  # between checks of running requests
-_DRAIN: Final = 0.25  # between checks of the background activity
+_POLL_SECONDS: Final = 0.05  # between checks of running requests
+_DRAIN_SECONDS: Final = 0.25  # between checks of the background activity
 _MERGE: Final = "application/merge-patch+json"
-_MISTAKES: Final = (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, Unauthorized)
+_SCENARIO_ERRORS: Final = (AlreadyExists, BadRequest, Forbidden, Invalid, NotFound, Unauthorized)
 """Errors that require a change of the scenario, not of the server."""
 _DELETE: Final = json.dumps({"apiVersion": "v1", "kind": "DeleteOptions", "propagationPolicy": "Background"})
 _RENEWAL: Final = Call("update", "leases")
 
-Say = Callable[[str], None]
+Reporter = Callable[[str], None]
 
 
-class TimeUp(Exception):
+class WaitTimeout(Exception):
     """A `wait` step timed out. The run ends and is evaluated. The message says what is missing."""
 
 
@@ -71,7 +71,7 @@ class Progress:
 
 
 @dataclass
-class Made:
+class ObjectSet:
     """The objects from one template."""
 
     resource: Resource
@@ -84,7 +84,13 @@ class Steps:
     None."""
 
     def __init__(
-        self, client: HttpClient, run: str, namespaces: list[str], nodes: HollowNodes | None, pod_start: float, say: Say
+        self,
+        client: HttpClient,
+        run: str,
+        namespaces: list[str],
+        nodes: HollowNodes | None,
+        pod_start: float,
+        say: Reporter,
     ) -> None:
         self.recorder = Recorder()
         self.run = run
@@ -100,10 +106,10 @@ class Steps:
         self._nodes = nodes
         self._pod_start = pod_start if nodes is not None else 0.0
         self._say = say
-        self._made: dict[str, Made] = {}
+        self._made: dict[str, ObjectSet] = {}
         self._tracks: dict[Resource, _core.Track] = {}
         self._held: list[tuple[_core.HeldWatches, Call]] = []
-        self._starts: Starts | None = None
+        self._starts: StartupTracker | None = None
         self._draining: asyncio.Task[None] | None = None
 
     @property
@@ -116,14 +122,14 @@ class Steps:
         return sum(watches.changes for watches, _ in self._held)
 
     async def start(self) -> None:
-        self._starts = Starts(self.track(PODS), self.recorder, self._pod_start)
+        self._starts = StartupTracker(self.track(PODS), self.recorder, self._pod_start)
         self._draining = asyncio.create_task(self._drain())
 
     async def stop(self) -> None:
         if self._draining is not None and self._starts is not None:
             self._draining.cancel()
             await asyncio.gather(self._draining, return_exceptions=True)
-            self._take()
+            self._collect_results()
             self.unstarted = self._starts.end()
         for watches, _ in self._held:
             watches.cancel()
@@ -132,7 +138,7 @@ class Steps:
         for track in self._tracks.values():
             track.cancel()
 
-    def made(self) -> list[Made]:
+    def made(self) -> list[ObjectSet]:
         return list(self._made.values())
 
     async def resource(self, word: str) -> Resource:
@@ -150,13 +156,13 @@ class Steps:
 
     async def _drain(self) -> None:
         while True:
-            await asyncio.sleep(_DRAIN)
-            self._take()
+            await asyncio.sleep(_DRAIN_SECONDS)
+            self._collect_results()
 
-    def _take(self) -> None:
+    def _collect_results(self) -> None:
         """Collect the measurements of the background activity of nodes, watches and pods."""
         if self._starts is not None:
-            self._starts.look()
+            self._starts.poll()
         several = [(watches.take(), call) for watches, call in self._held]
         if self._nodes is not None:
             several.append((self._nodes.running.take(), _RENEWAL))
@@ -165,15 +171,15 @@ class Steps:
             for _, _, age, took, _, failed in told:
                 self.recorder.add(call, now - age, took if failed is None else FAILED)
                 if failed is not None:
-                    self._count(failure(*failed, None))
+                    self._count_error(failure(*failed, None))
 
-    def _count(self, error: ApiError) -> None:
+    def _count_error(self, error: ApiError) -> None:
         self.recorder.errors[error.reason or f"{error.code or 'no answer'}"] += 1
 
     # ---- steps ----
 
     async def do(self, step: words.Step) -> None:
-        """Raises Refusal if the user has to change something, and TimeUp."""
+        """Raises Refusal if the user has to change something, and WaitTimeout."""
         if isinstance(step, words.Together):
             await self._together(step.steps)
             return
@@ -194,12 +200,12 @@ class Steps:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _do(self, step: words.Single) -> Progress:
+    async def _do(self, step: words.SingleStep) -> Progress:
         match step:
             case words.Create():
                 return await self._create(f"create {_name(step.object)}", step, step.count)
             case words.Churn():
-                return await self._create(f"churn {_name(step.object)}", step, _times(step), step.lifetime)
+                return await self._create(f"churn {_name(step.object)}", step, _request_count(step), step.lifetime)
             case words.Scale():
                 return await self._patch(step, "scale", {"spec": {"replicas": step.replicas}}, "scale")
             case words.Rollout():
@@ -209,10 +215,14 @@ class Steps:
                 made = self._made[step.of]
                 call, paths = Call("delete", made.resource.plural), self._paths(made)
                 numbers = list(made.revisions)
-                return await self._fire(f"delete {step.of}", [call], "DELETE", paths, numbers, step.rate, body=_DELETE)
+                return await self._send_requests(
+                    f"delete {step.of}", [call], "DELETE", paths, numbers, step.rate, body=_DELETE
+                )
             case words.List():
-                call, paths = await self._area(step)
-                return await self._fire(f"list {step.kind}", [call], "GET", paths, range(_times(step)), step.rate)
+                call, paths = await self._list_targets(step)
+                return await self._send_requests(
+                    f"list {step.kind}", [call], "GET", paths, range(_request_count(step)), step.rate
+                )
             case words.Watch():
                 return await self._watch(step)
             case words.Wait():
@@ -220,7 +230,7 @@ class Steps:
                 wanted = [(self._key(made, number), revision) for number, revision in made.revisions.items()]
                 progress, late = await self.wait(made.resource, wanted, step.until, step.timeout, step.of)
                 if late:
-                    raise TimeUp(late)
+                    raise WaitTimeout(late)
                 return progress
             case words.Kill():
                 return await self._kill(step)
@@ -234,15 +244,15 @@ class Steps:
     ) -> Progress:
         template = step.object
         resource = await self.resource(f"{template['apiVersion']}/{template['kind']}")
-        self._made[_name(template)] = made = Made(resource, _name(template))
+        self._made[_name(template)] = made = ObjectSet(resource, _name(template))
         item = template | {"metadata": template["metadata"] | {"name": f"{made.name}-$N"}}
-        body = json.dumps(labelled(item, self.run, hollow=self.hollow))
+        body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         spaces = self.namespaces if resource.namespaced else [""]
         paths = [resource.path(space) for space in spaces]
         calls = [Call("create", resource.plural), Call("delete", resource.plural)]
         delete = None if lifetime is None else (lifetime, self._paths(made), _DELETE)
         numbers = range(count)
-        return await self._fire(what, calls, "POST", paths, numbers, step.rate, made, body=body, delete=delete)
+        return await self._send_requests(what, calls, "POST", paths, numbers, step.rate, made, body=body, delete=delete)
 
     async def _patch(
         self, step: words.Scale | words.Rollout, verb: str, patch: Object, subresource: str = ""
@@ -252,18 +262,20 @@ class Steps:
         paths = self._paths(made, f"/{subresource}" if subresource else "")
         numbers, body = list(made.revisions), json.dumps(patch)
         what = f"{verb} {step.of}"
-        return await self._fire(what, [call], "PATCH", paths, numbers, step.rate, made, body=body, content_type=_MERGE)
+        return await self._send_requests(
+            what, [call], "PATCH", paths, numbers, step.rate, made, body=body, content_type=_MERGE
+        )
 
-    def _paths(self, made: Made, rest: str = "") -> list[str]:
+    def _paths(self, made: ObjectSet, rest: str = "") -> list[str]:
         """The paths of the objects by number, with the namespaces in turn."""
         spaces = self.namespaces if made.resource.namespaced else [""]
         return [f"{made.resource.path(space)}/{made.name}-$N{rest}" for space in spaces]
 
-    def _key(self, made: Made, number: int) -> str:
+    def _key(self, made: ObjectSet, number: int) -> str:
         space = self.namespaces[number % len(self.namespaces)] if made.resource.namespaced else ""
         return f"{space}/{made.name}-{number}"
 
-    async def _area(self, step: words.List | words.Watch) -> tuple[Call, list[str]]:
+    async def _list_targets(self, step: words.List | words.Watch) -> tuple[Call, list[str]]:
         """What to request, and where; a cluster-scoped kind has only one scope."""
         resource = await self.resource(step.kind)
         scope = step.scope if resource.namespaced else "cluster"
@@ -272,7 +284,7 @@ class Steps:
 
     # ---- requests ----
 
-    async def _fire(
+    async def _send_requests(
         self,
         what: str,
         calls: Sequence[Call],
@@ -280,7 +292,7 @@ class Steps:
         paths: Sequence[str],
         numbers: Sequence[int],
         rate: float,
-        made: Made | None = None,
+        made: ObjectSet | None = None,
         **options: Any,
     ) -> Progress:
         """Send one request for each number, `rate` a second. calls: the names for measurements, of the request and of a
@@ -291,10 +303,10 @@ class Steps:
         try:
             ended = False
             while not ended:
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_SECONDS)
                 ended = volley.ended
                 progress.done = volley.begun
-                self._note(volley.take(), calls, made)
+                self._record_responses(volley.take(), calls, made)
                 if volley.silence > (_OUTAGE_MAX if self.faults else _SILENCE_MAX):
                     message = f"the server stopped responding during the run, while it did this step: {what}"
                     raise Refusal(message, "check its log, restart it, and run this again")
@@ -303,26 +315,26 @@ class Steps:
             self.progress.remove(progress)
         return progress
 
-    def _note(self, told: list[_core._Told], calls: Sequence[Call], made: Made | None) -> None:
+    def _record_responses(self, told: list[_core._Told], calls: Sequence[Call], made: ObjectSet | None) -> None:
         now = time.monotonic()
         for number, again, age, took, revision, failed in told:
             call = calls[again]
             error = None if failed is None else failure(*failed, None)
             if isinstance(error, NotFound) and call.verb == "delete":  # a controller was faster
                 error = None
-            if isinstance(error, _MISTAKES):
+            if isinstance(error, _SCENARIO_ERRORS):
                 message = f"{call.verb} {call.resource}: {error.message}"
                 raise Refusal(message, "change the scenario, or use a kubeconfig with more permissions")
             self.recorder.add(call, now - age, took if error is None else FAILED)
             if error is not None:
-                self._count(error)
+                self._count_error(error)
             elif made is not None and not again:
                 made.revisions[number] = revision
                 if call.verb == "create" and made.resource == PODS and self._starts is not None:
                     self._starts.created(self._key(made, number), now - age)
 
     async def _watch(self, step: words.Watch) -> Progress:
-        call, paths = await self._area(step)
+        call, paths = await self._list_targets(step)
         progress = Progress(f"watch {step.kind}", step.count)
         self.progress.append(progress)
         watches = _core.HeldWatches(self._transport, paths, step.count, step.rate)
@@ -330,7 +342,7 @@ class Steps:
         try:
             end = None
             while progress.done < step.count:
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_SECONDS)
                 progress.done = watches.watching
                 if watches.begun == step.count:
                     end = end or time.monotonic() + _SILENCE_MAX
@@ -355,7 +367,7 @@ class Steps:
                 if time.monotonic() > progress.began + most:
                     done = f"{progress.done} of {len(wanted)} {resource.plural} of {what!r}"
                     return progress, f"{done} were {until} within {most:g} s"
-                await asyncio.sleep(_LOOK)
+                await asyncio.sleep(_POLL_SECONDS)
                 if track.synced:
                     progress.done = len(wanted) - track.missing(until)
         finally:
@@ -383,7 +395,7 @@ class Steps:
             os.kill(found.pid, signal.SIGKILL)
         except OSError as error:
             raise Refusal(f"{found.role} ({found.pid}) cannot be killed: {error.strerror}", "run as its user") from None
-        self._fault(f"killed {found.role} ({found.pid})")
+        self._record_fault(f"killed {found.role} ({found.pid})")
         progress.done = 1
         return progress
 
@@ -391,12 +403,12 @@ class Steps:
         if self._nodes is None:
             raise Refusal("this run has no hollow nodes that could fail", "set 'nodes' in the scenario")
         failed = self._nodes.running.fail(step.nodes)
-        self._fault(f"{failed} nodes stopped responding for {step.duration:g} s")
+        self._record_fault(f"{failed} nodes stopped responding for {step.duration:g} s")
         progress = await self._pause(f"fail {failed} nodes", step.duration)
         self._nodes.running.recover()
         return progress
 
-    def _fault(self, what: str) -> None:
+    def _record_fault(self, what: str) -> None:
         self.faults.append({"fault": what, "at": round(time.monotonic() - self.recorder.began, 2)})
 
 
@@ -405,11 +417,11 @@ def _name(template: Object) -> str:
     return name
 
 
-def _times(step: words.Churn | words.List) -> int:
+def _request_count(step: words.Churn | words.List) -> int:
     return max(1, round(step.rate * step.duration))
 
 
-def labelled(item: Object, run: str, *, hollow: bool) -> Object:
+def with_run_label(item: Object, run: str, *, hollow: bool) -> Object:
     """Add the run's label to an object and its pod template. With `hollow`, allow only the run's own nodes."""
     metadata = dict(item.get("metadata") or {})
     made = item | {"metadata": metadata | {"labels": {**(metadata.get("labels") or {}), LABEL: run}}}
@@ -417,7 +429,7 @@ def labelled(item: Object, run: str, *, hollow: bool) -> Object:
     if not isinstance(spec, dict):
         return made
     if isinstance(spec.get("template"), dict):
-        made["spec"] = spec | {"template": labelled(spec["template"], run, hollow=hollow)}
+        made["spec"] = spec | {"template": with_run_label(spec["template"], run, hollow=hollow)}
     elif hollow and "containers" in spec:
         tolerations = [*(spec.get("tolerations") or []), {"key": LABEL, "operator": "Exists"}]
         made["spec"] = spec | {

@@ -10,14 +10,14 @@ from typing import Any, Final
 from knarr.client.http import HttpClient
 from knarr.load import server_metrics
 from knarr.load.leader import addresses
-from knarr.load.processes import Found, Meter, control_plane
+from knarr.load.processes import Meter, RoleProcess, control_plane
 from knarr.load.report import HARNESS
 from knarr.load.slo import Recorder
 
-_LOOK: Final = 1.0
-_ASK: Final = 5.0  # used if the processes are not on this machine
-_HARNESS: Final = Found(HARNESS, os.getpid())
-_REMOTE: Final = Found("server, by its /metrics", 0)
+_SAMPLE_SECONDS: Final = 1.0
+_SCRAPE_SECONDS: Final = 5.0  # used if the processes are not on this machine
+_HARNESS: Final = RoleProcess(HARNESS, os.getpid())
+_REMOTE: Final = RoleProcess("server, by its /metrics", 0)
 
 
 class Watcher:
@@ -36,10 +36,10 @@ class Watcher:
     async def start(self) -> None:
         """Find the processes and take the first sample. The run's clock starts then."""
         found = await self._find()
-        self._before = await server_metrics.look(self._client)
+        self._before = await server_metrics.scrape(self._client)
         self._recorder.began = time.monotonic()
         self._meter = Meter(self._recorder.began)
-        self._meter.look([*found, _HARNESS])
+        self._meter.sample([*found, _HARNESS])
         if not found and self._before is not None:
             self._meter.add(_REMOTE, self._recorder.began, self._before.cpu, self._before.memory)
         self._task = asyncio.create_task(self._watch(self._meter, found))
@@ -48,7 +48,7 @@ class Watcher:
         if self._task is not None:
             self._task.cancel()
             await asyncio.gather(self._task, return_exceptions=True)
-            self._after = await server_metrics.look(self._client)
+            self._after = await server_metrics.scrape(self._client)
 
     def served(self) -> list[dict[str, Any]]:
         """Latencies as counted by the server."""
@@ -57,18 +57,18 @@ class Watcher:
     def processes(self) -> list[dict[str, Any]]:
         return self._meter.rows() if self._meter is not None else []
 
-    async def _watch(self, meter: Meter, found: list[Found]) -> None:
+    async def _watch(self, meter: Meter, found: list[RoleProcess]) -> None:
         try:
             while True:
-                await asyncio.sleep(_LOOK if found else _ASK)
-                if not meter.look([*found, _HARNESS]):
+                await asyncio.sleep(_SAMPLE_SECONDS if found else _SCRAPE_SECONDS)
+                if not meter.sample([*found, _HARNESS]):
                     found = await self._find() or found
-                if not found and (metrics := await server_metrics.look(self._client)) is not None:
+                if not found and (metrics := await server_metrics.scrape(self._client)) is not None:
                     meter.add(_REMOTE, time.monotonic(), metrics.cpu, metrics.memory)
         finally:
-            meter.look([*found, _HARNESS])
+            meter.sample([*found, _HARNESS])
 
-    async def _find(self) -> list[Found]:
+    async def _find(self) -> list[RoleProcess]:
         try:
             places = await addresses(self._client)
         except OSError:

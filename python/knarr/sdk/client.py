@@ -164,7 +164,7 @@ class Client(LogSearch):
     ) -> AsyncGenerator[tuple[Items, str], None]:
         """(objects, revision of the list), page by page."""
         resource = (await self._kinds.find(kind)).resource
-        area = self._kinds.area(resource, namespace)
+        area = self._kinds.search_namespace(resource, namespace)
         params = {"limit": str(page)}
         while True:
             answer = await self._http.list(
@@ -195,7 +195,7 @@ class Client(LogSearch):
         minute, and misses nothing. Raises Expired if the server no longer has the changes since then."""
         deadline = math.inf if timeout is None else time.monotonic() + timeout
         resource = (await self._kinds.find(kind)).resource
-        area = self._kinds.area(resource, namespace)
+        area = self._kinds.search_namespace(resource, namespace)
         revision = since
         if not since:
             async for items, listed in self._pages(kind, namespace, labels, fields, PAGE):
@@ -265,7 +265,7 @@ class Client(LogSearch):
         if target is None:
             if name:
                 raise InputError(f"the kind of {name!r} is missing")
-            return await diagnose_all(self._http, self._kinds.area(PODS, namespace))
+            return await diagnose_all(self._http, self._kinds.search_namespace(PODS, namespace))
         found = await self._kinds.target(target, name, namespace)
         return await diagnose(self._http, found.resource, found.name, found.namespace)
 
@@ -273,7 +273,7 @@ class Client(LogSearch):
 
     async def create(self, what: Manifest, *, namespace: str | None = None, dry_run: bool = False) -> Any:
         """Create objects; returns one object, or a list for several. Raises AlreadyExists, Invalid."""
-        return await self._each(what, namespace, dry_run, lambda item, target: self._create(item, target, dry_run))
+        return await self._write_all(what, namespace, dry_run, lambda item, target: self._create(item, target, dry_run))
 
     async def _create(self, item: Object, target: Target, dry_run: bool) -> Any:
         path = target.resource.path(target.namespace)
@@ -291,11 +291,11 @@ class Client(LogSearch):
             meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
             return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
 
-        return await self._each(what, namespace, dry_run, one)
+        return await self._write_all(what, namespace, dry_run, one)
 
     async def update(self, item: Mapping[str, Any], *, subresource: str = "", dry_run: bool = False) -> Any:
         """Replace an object that you have read and changed. Raises Conflict if somebody else changed it meanwhile."""
-        found = self._checked(item)
+        found = self._validate(item)
         target = await self._kinds.target(found)
         path = target.resource.path(target.namespace, target.name, subresource)
         return await self._http.call("PUT", path, self._params(dry_run), found)
@@ -357,7 +357,7 @@ class Client(LogSearch):
         params = {"fieldManager": self._manager, "fieldValidation": "Strict"}
         return params | {"dryRun": "All"} if dry_run else params
 
-    def _checked(self, item: Mapping[str, Any]) -> Object:
+    def _validate(self, item: Mapping[str, Any]) -> Object:
         if not isinstance(item, Mapping):
             raise InputError(f"an object is a dict, not {type(item).__name__}")
         found: Object = wrap(dict(item))
@@ -366,11 +366,11 @@ class Client(LogSearch):
             raise InputError(wrong)
         return found
 
-    async def _each(
+    async def _write_all(
         self, what: Manifest, namespace: str | None, dry_run: bool, write: Callable[[Object, Target], Any]
     ) -> Any:
         """Check all of them first, then write one after the other, beginning with namespaces and CRDs."""
-        items = [self._checked(item) for item in read(what)]
+        items = [self._validate(item) for item in read(what)]
         if not items and isinstance(what, Path):
             raise InputError(f"{what} contains no objects")
         results: dict[int, Any] = {}

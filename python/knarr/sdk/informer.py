@@ -22,8 +22,10 @@ Index = str | Callable[[Any], Any]
 class _Client(Protocol):
     """What an informer needs of the SDK's client."""
 
-    http: HttpClient
     _kinds: Kinds
+
+    @property
+    def http(self) -> HttpClient: ...
 
     @property
     def namespace(self) -> str: ...
@@ -54,7 +56,7 @@ class Informer:
     async def __aenter__(self) -> Informer:
         kind, namespace, labels, fields = self._what
         resource = (await self._client._kinds.find(kind)).resource
-        area = self._client._kinds.area(resource, namespace)
+        area = self._client._kinds.search_namespace(resource, namespace)
         self._namespace = area or (self._client.namespace if resource.namespaced else "")
         follower = Follower(
             self._client.http, resource, self._sink, namespace=area, label_selector=labels, field_selector=fields

@@ -6,9 +6,9 @@ import time
 from collections.abc import Mapping
 from typing import Any, Final, NamedTuple
 
-from knarr.client.discovery import Served, discover, named
+from knarr.client.discovery import Served, discover, find_by_name
 from knarr.client.http import HttpClient
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Resource
 from knarr.sdk.objects import InputError, Object
 
@@ -52,12 +52,12 @@ class Kinds:
         found = self._found.get(word)
         if found is not None:
             return found
-        found = named(self._served, word)
+        found = find_by_name(self._served, word)
         if found is None:  # its CRD may be newer than the list
             self._served, _ = await discover(self._client)
-            found = named(self._served, word)
+            found = find_by_name(self._served, word)
         if found is None:
-            raise InputError(f"the server has no kind {word!r}{self._near(word)}")
+            raise InputError(f"the server has no kind {word!r}{self._suggestion(word)}")
         self._found[word] = found
         return found
 
@@ -73,15 +73,15 @@ class Kinds:
                     raise
             await self._client.wire.sleep(_POLL_SECONDS)
 
-    def _near(self, word: str) -> str:
+    def _suggestion(self, word: str) -> str:
         if "/" in word:
             kind = word.rpartition("/")[2]
             elsewhere = [each.resource for each in self._served if each.resource.kind == kind]
             if elsewhere:
                 return f"; its {kind} is of apiVersion {elsewhere[0].api_version!r}"
-            return nearest(kind, {each.resource.kind for each in self._served})
+            return did_you_mean(kind, {each.resource.kind for each in self._served})
         names = sorted(name for each in self._served for name in (each.resource.kind.lower(), each.resource.plural))
-        return nearest(word.lower(), names) or "; if it is a custom kind, its CustomResourceDefinition is missing"
+        return did_you_mean(word.lower(), names) or "; if it is a custom kind, its CustomResourceDefinition is missing"
 
     async def target(self, what: Any, name: str = "", namespace: str | None = None, default: str = "") -> Target:
         """One object. what: the object, `pod/web-0`, or a kind with a name; default: the kind for a plain name."""
@@ -111,7 +111,7 @@ class Kinds:
             raise InputError(f"one {resource.kind} is in one namespace: name that instead of '*'")
         return given or self._namespace
 
-    def area(self, resource: Resource, given: str | None) -> str:
+    def search_namespace(self, resource: Resource, given: str | None) -> str:
         """Where to search: like `namespace`, but `*` means all namespaces, which is "" for the server."""
         return "" if given == ALL else self.namespace(resource, given)
 

@@ -11,7 +11,7 @@ from yaml.representer import Representer, SafeRepresenter
 
 from knarr.client.errors import ApiError
 from knarr.client.errors import InputError as InputError
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 from knarr.files.documents import SUFFIXES, documents, flatten, manifest_files
 
 
@@ -28,8 +28,8 @@ class Object(dict[str, Any]):
         try:
             return self[name]
         except KeyError:
-            near = nearest(name, self) or f"; if a field may be absent, read it with .get({name!r})"
-            raise AttributeError(f"{_titled(self)} has no field {name!r}{near}") from None
+            near = did_you_mean(name, self) or f"; if a field may be absent, read it with .get({name!r})"
+            raise AttributeError(f"{_display_name(self)} has no field {name!r}{near}") from None
 
     def __setattr__(self, name: str, value: Any) -> None:
         self[name] = wrap(value)
@@ -38,13 +38,13 @@ class Object(dict[str, Any]):
         try:
             del self[name]
         except KeyError:
-            raise AttributeError(f"{_titled(self)} has no field {name!r}") from None
+            raise AttributeError(f"{_display_name(self)} has no field {name!r}") from None
 
     def __repr__(self) -> str:
-        return dict.__repr__(self) if "kind" not in self else f"<{_titled(self)}>"
+        return dict.__repr__(self) if "kind" not in self else f"<{_display_name(self)}>"
 
 
-def _titled(item: Mapping[str, Any]) -> str:
+def _display_name(item: Mapping[str, Any]) -> str:
     """`Pod default/web-0`, or `this object` for a part of one."""
     meta = item.get("metadata")
     if not item.get("kind"):
@@ -88,7 +88,7 @@ def read(what: Any) -> list[Object]:
             raise InputError(f"{text!r} is parsed as YAML; for a file, write Path({text!r})")
         return _documents(what, "the YAML")
     if isinstance(what, Mapping):
-        return _opened(what, "the object")
+        return _unpack_lists(what, "the object")
     if isinstance(what, Iterable):
         return [each for item in what for each in read(item)]
     raise InputError(f"an object is a dict, a YAML text or a Path, not {type(what).__name__}")
@@ -99,10 +99,10 @@ def _documents(text: str | bytes, where: str) -> list[Object]:
         parsed = list(documents(text))
     except ValueError as error:
         raise InputError(f"{where}: {error}") from None
-    return [each for n, document in enumerate(parsed, 1) for each in _opened(document, f"{where}, document {n}")]
+    return [each for n, document in enumerate(parsed, 1) for each in _unpack_lists(document, f"{where}, document {n}")]
 
 
-def _opened(document: Any, where: str) -> list[Object]:
+def _unpack_lists(document: Any, where: str) -> list[Object]:
     items = list(flatten(document))
     for item in items:
         if not isinstance(item, Mapping):

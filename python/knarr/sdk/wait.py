@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from knarr.client.conditions import Test, parse_condition
 from knarr.client.errors import InputError
-from knarr.client.kubeconfig import nearest
+from knarr.client.kubeconfig import did_you_mean
 
 Condition = str | Callable[[Any], bool]
 
@@ -32,7 +32,7 @@ def parse(condition: Condition) -> Test:
         return condition
     test = parse_condition(condition, lenient=True) if condition.partition("=")[2] else None
     if test is None:
-        hint = nearest(condition, _WORDS) or f"; write one of {', '.join(map(repr, _WORDS))}, or give a function"
+        hint = did_you_mean(condition, _WORDS) or f"; write one of {', '.join(map(repr, _WORDS))}, or give a function"
         raise InputError(f"{condition!r} is not a condition{hint}")
     return test
 

@@ -26,7 +26,7 @@ from knarr.client.errors import (
     TooManyRequests,
     Unauthorized,
 )
-from knarr.client.impersonation import impersonating
+from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.log_search import LogNotice, PartialResult
 from knarr.kits.text.timestamps import parse_nanoseconds
@@ -71,7 +71,7 @@ def mocks(server, monkeypatch):
 
 def connect(mocks, user, *groups):
     connection = load_kubeconfig(mocks.cluster.kubeconfig)
-    return Client.sync(replace(connection, headers=impersonating((), user, "", groups)))
+    return Client.sync(replace(connection, headers=with_impersonation((), user, "", groups)))
 
 
 def messages(lines, count=None):

@@ -12,7 +12,7 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import HORIZONTAL_POD_AUTOSCALERS
 from knarr.controllers import horizontal_pod_autoscaler
-from knarr.controllers._autoscaler.replicas import _duration
+from knarr.controllers._autoscaler.replicas import _parse_duration
 from knarr.controllers.runtime.declare import Unanswered
 from knarr.controllers.runtime.plan import Plan
 from knarr.kits.text.timestamps import format_time
@@ -305,7 +305,7 @@ def test_a_scale_that_is_refused() -> None:
 
 
 def test_the_window_of_a_metric_is_a_go_duration() -> None:
-    assert [_duration(text).total_seconds() for text in ("500ms", "1m0.5s", "")] == [0.5, 60.5, 0]
+    assert [_parse_duration(text).total_seconds() for text in ("500ms", "1m0.5s", "")] == [0.5, 60.5, 0]
 
 
 CUSTOM = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/n"

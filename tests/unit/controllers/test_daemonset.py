@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from knarr.client.protocol import Object
 from knarr.client.resources import CONTROLLER_REVISIONS, DAEMON_SETS, NODES, PODS
 from knarr.controllers import daemonset
-from knarr.controllers._daemonset.nodes import GENERATION, REVISION, Choice, DaemonSet, Node
+from knarr.controllers._daemonset.nodes import GENERATION, REVISION, DaemonSet, Node, NodeFilter
 from knarr.controllers.runtime.plan import Write
 from knarr.kits.text.timestamps import format_time
 
@@ -135,7 +135,7 @@ def test_which_nodes_fit(found: Object, pod: Object, wanted: tuple[bool, bool]) 
     """(whether a pod is created there, whether an existing one stays)."""
     row = DaemonSet("n", "logs", "u", 1, None, 1, None, None, body(**pod)["spec"], None, None)
     meta = found["metadata"]
-    assert Choice(row).wants(Node("", meta["name"], "u", 1, meta["labels"], found["spec"]["taints"])) == wanted
+    assert NodeFilter(row).wants(Node("", meta["name"], "u", 1, meta["labels"], found["spec"]["taints"])) == wanted
 
 
 def test_a_node_that_fits_no_more_loses_its_pod() -> None:

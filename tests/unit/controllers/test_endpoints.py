@@ -111,7 +111,7 @@ def test_what_has_slices_already_or_is_no_endpoints_at_heart_is_not_mirrored() -
 
 
 def test_a_large_cluster_hears_of_many_changes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(endpointslice, "_GATHERED_FROM", 2)
+    monkeypatch.setattr(endpointslice, "_BATCHING_NODES_MIN", 2)
     monkeypatch.setattr(endpointslice, "_NODES_PER_SECOND", 0.2)
     w = World(endpointslice.CONTROLLER)
     for n in (1, 2):

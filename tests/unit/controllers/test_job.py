@@ -380,16 +380,16 @@ def test_every_pod_counts_once_whatever_fails(
 
 @given(taken=st.sets(st.integers(0, 40)), other=st.sets(st.integers(0, 40)), count=st.integers(0, 20))
 def test_intervals_are_sets(taken: set[int], other: set[int], count: int) -> None:
-    a, b = indexes.of(taken), indexes.of(other)
-    assert indexes.total(a) == len(taken) and indexes.parse(indexes.text(a), 41) == a
-    assert indexes.union(a, b) == indexes.of(taken | other)
-    assert indexes.common(a, b) == len(taken & other)
-    assert all(indexes.has(a, index) == (index in taken) for index in range(42))
+    a, b = indexes.from_indexes(taken), indexes.from_indexes(other)
+    assert indexes.total(a) == len(taken) and indexes.parse(indexes.format_intervals(a), 41) == a
+    assert indexes.union(a, b) == indexes.from_indexes(taken | other)
+    assert indexes.count_common(a, b) == len(taken & other)
+    assert all(indexes.contains(a, index) == (index in taken) for index in range(42))
     assert indexes.missing(a, count, 30) == [index for index in range(30) if index not in taken][:count]
 
 
 def test_how_intervals_are_written() -> None:
-    assert indexes.text(indexes.of([0, 2, 3, 5, 6, 7])) == "0,2,3,5-7"
+    assert indexes.format_intervals(indexes.from_indexes([0, 2, 3, 5, 6, 7])) == "0,2,3,5-7"
     assert indexes.parse("0,2-3,x,5-9", 8) == [(0, 0), (2, 3), (5, 7)]
 
 

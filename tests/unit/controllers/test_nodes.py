@@ -171,7 +171,7 @@ def test_the_rates_of_a_zone(unwell: int, ready: int, seconds: float | None) -> 
     """How long the second node waits after the first; None: for ever."""
     zones = Zones()
     nodes = [("z", False)] * unwell + [("z", True)] * ready + [("other", True)]
-    zones.look(nodes, Rates(), START)
+    zones.refresh(nodes, Rates(), START)
     first = zones.wait("z", START)
     if seconds is None:
         assert first == float("inf")

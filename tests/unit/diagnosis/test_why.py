@@ -13,7 +13,7 @@ from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.diagnosis import run
 from knarr.diagnosis.reader import Reader
-from knarr.diagnosis.wording import amount, printable
+from knarr.diagnosis.wording import format_quantity, printable
 
 from tests.cluster.diagnosis.manifests import WIDGETS, cron_job, deployment, item, job, pod, requesting, service
 from tests.cluster.diagnosis.steps import create, explained
@@ -176,4 +176,4 @@ def test_a_long_text_keeps_both_ends():
     ],
 )
 def test_amounts_are_written_like_requests(resource, value, text):
-    assert amount(resource, value) == text
+    assert format_quantity(resource, value) == text

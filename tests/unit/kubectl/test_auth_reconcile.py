@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from knarr.kubectl.auth.reconcile import reconciled
+from knarr.kubectl.auth.reconcile import plan_change
 
 Object = dict[str, Any]
 
@@ -23,7 +23,7 @@ def binding(role_: str, *names: str) -> Object:
 
 def test_missing_rules_are_added() -> None:
     existing = role(rule("get list", "pods"), rule("*", "secrets"))
-    change = reconciled(existing, role(rule("get watch", "pods"), rule("get", "secrets")), remove_extra=False)
+    change = plan_change(existing, role(rule("get watch", "pods"), rule("get", "secrets")), remove_extra=False)
     assert change.operation == "update"
     assert change.missing == [rule("watch", "pods")]
     assert change.object["rules"] == [*existing["rules"], rule("watch", "pods")]
@@ -31,8 +31,8 @@ def test_missing_rules_are_added() -> None:
 
 def test_extra_rules_are_removed_only_if_wanted() -> None:
     existing, expected = role(rule("get list", "pods")), role(rule("get", "pods"))
-    assert reconciled(existing, expected, remove_extra=False).operation == "none"
-    change = reconciled(existing, expected, remove_extra=True)
+    assert plan_change(existing, expected, remove_extra=False).operation == "none"
+    change = plan_change(existing, expected, remove_extra=True)
     assert (change.operation, change.extra, change.object["rules"]) == (
         "update",
         [rule("list", "pods")],
@@ -42,12 +42,12 @@ def test_extra_rules_are_removed_only_if_wanted() -> None:
 
 def test_subresources() -> None:
     owned = role(rule("*", "*/scale"))
-    assert reconciled(owned, role(rule("get", "deployments/scale")), remove_extra=False).operation == "none"
-    assert reconciled(owned, role(rule("get", "deployments")), remove_extra=False).operation == "update"
+    assert plan_change(owned, role(rule("get", "deployments/scale")), remove_extra=False).operation == "none"
+    assert plan_change(owned, role(rule("get", "deployments")), remove_extra=False).operation == "update"
 
 
 def test_binding() -> None:
-    change = reconciled(binding("r", "a", "b"), binding("r", "b", "c"), remove_extra=False)
+    change = plan_change(binding("r", "a", "b"), binding("r", "b", "c"), remove_extra=False)
     assert [each["name"] for each in change.object["subjects"]] == ["a", "b", "c"]
-    assert reconciled(binding("r", "a"), binding("s", "a"), remove_extra=False).operation == "recreate"
-    assert reconciled(None, binding("s", "a"), remove_extra=False).operation == "create"
+    assert plan_change(binding("r", "a"), binding("s", "a"), remove_extra=False).operation == "recreate"
+    assert plan_change(None, binding("s", "a"), remove_extra=False).operation == "create"

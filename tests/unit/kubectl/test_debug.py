@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.generators.debug import Wanted, copied, ephemeral, may_lack_rights, node_pod
+from knarr.kubectl.generators.debug import DebugOptions, copy_pod, ephemeral_container, may_lack_rights, node_pod
 
 POD: dict[str, Any] = {
     "metadata": {"name": "web", "namespace": "here", "uid": "1", "labels": {"app": "web"}, "annotations": {"a": "b"}},
@@ -29,8 +29,8 @@ POD: dict[str, Any] = {
 
 
 def test_an_ephemeral_container() -> None:
-    wanted = Wanted("legacy", "tools", ["sh"], stdin=True, tty=True, environment={"A": "b"})
-    assert ephemeral(wanted, "debugger", "app") == {
+    wanted = DebugOptions("legacy", "tools", ["sh"], stdin=True, tty=True, environment={"A": "b"})
+    assert ephemeral_container(wanted, "debugger", "app") == {
         "name": "debugger",
         "image": "tools",
         "command": ["sh"],
@@ -62,23 +62,23 @@ def test_an_ephemeral_container() -> None:
     ],
 )
 def test_the_rights_of_a_profile(profile: str, security: dict[str, Any] | None) -> None:
-    container = ephemeral(Wanted(profile, "tools"), "debugger", "")
+    container = ephemeral_container(DebugOptions(profile, "tools"), "debugger", "")
     assert container.get("securityContext") == security
     granted = profile in ("general", "netadmin", "sysadmin")
     assert may_lack_rights({"spec": {"securityContext": {"runAsUser": 7}}}, container) == granted
 
 
 def test_a_pod_on_a_node() -> None:
-    general = node_pod(Wanted("general", "tools"), "one", "debug-one", "debugger")["spec"]
+    general = node_pod(DebugOptions("general", "tools"), "one", "debug-one", "debugger")["spec"]
     assert general["hostNetwork"] and general["hostPID"] and general["hostIPC"] and general["nodeName"] == "one"
     assert general["containers"][0]["volumeMounts"] == [{"name": "host-root", "mountPath": "/host"}]
     assert "securityContext" not in general["containers"][0]
-    baseline = node_pod(Wanted("baseline", "tools"), "one", "debug-one", "debugger")["spec"]
+    baseline = node_pod(DebugOptions("baseline", "tools"), "one", "debug-one", "debugger")["spec"]
     assert "hostNetwork" not in baseline and "volumes" not in baseline
 
 
 def test_a_copy_with_a_new_container_is_no_part_of_the_application() -> None:
-    copy = copied(Wanted("general", "tools", keep=frozenset({"init-containers"})), POD, "copy", "debugger")
+    copy = copy_pod(DebugOptions("general", "tools", keep=frozenset({"init-containers"})), POD, "copy", "debugger")
     assert copy["metadata"] == {"name": "copy", "namespace": "here"}
     spec = copy["spec"]
     assert [each["name"] for each in spec["containers"]] == ["app", "side", "debugger"]
@@ -88,13 +88,13 @@ def test_a_copy_with_a_new_container_is_no_part_of_the_application() -> None:
 
 
 def test_a_copy_with_a_changed_container_and_other_images() -> None:
-    wanted = Wanted("legacy", command=["sh"], images={"*": "all:2", "app": "app:2"}, same_node=True)
-    copy = copied(wanted, POD, "copy", "app")
+    wanted = DebugOptions("legacy", command=["sh"], images={"*": "all:2", "app": "app:2"}, same_node=True)
+    copy = copy_pod(wanted, POD, "copy", "app")
     assert copy["metadata"] == {"name": "copy", "namespace": "here", "annotations": {"a": "b"}}
     app, side = copy["spec"]["containers"]
     assert (app["image"], side["image"], app["command"]) == ("app:2", "all:2", ["sh"]) and "args" not in app
     assert copy["spec"]["nodeName"] == "one"
-    only_images = copied(wanted, POD, "copy", "")
+    only_images = copy_pod(wanted, POD, "copy", "")
     assert only_images["metadata"]["labels"] == {"app": "web"} and only_images["spec"]["containers"][0]["args"]
     with pytest.raises(CommandError, match="you must specify image when creating new container"):
-        copied(Wanted("legacy", command=["sh"]), POD, "copy", "new")
+        copy_pod(DebugOptions("legacy", command=["sh"]), POD, "copy", "new")

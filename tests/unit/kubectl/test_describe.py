@@ -78,7 +78,7 @@ def test_columns_ignore_indentation_and_start_anew() -> None:
     text = Text()
     text.field("Name", "a")
     text.section("Very long title").field("In", "b", "c")
-    text.align_anew()
+    text.reset_alignment()
     text.field("X")
     assert str(text) == "Name:  a\nVery long title:\n  In:  b\n       c\nX:  <none>\n"
 

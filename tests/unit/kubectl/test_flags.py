@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from knarr.kubectl import main
 from knarr.kubectl.flags import Flag, parse
-from knarr.kubectl.main import _taken
+from knarr.kubectl.main import _pop_command
 from knarr.kubectl.session import GLOBAL
 from knarr.values import duration_seconds
 
@@ -59,7 +59,7 @@ def has_default(flag: Flag, text: str) -> bool:
 
 @pytest.mark.parametrize("name", RECORDED)
 def test_a_command_has_kubectls_flags_before_and_after_its_name(name):
-    path, command, _ = _taken(name.split())
+    path, command, _ = _pop_command(name.split())
     assert path == name.split()
     flags = {flag.name: flag for flag in (*GLOBAL, *command.flags)}
     for recorded in RECORDED[name]:
@@ -70,7 +70,7 @@ def test_a_command_has_kubectls_flags_before_and_after_its_name(name):
         value = default.strip("'") if flag.unsupported or not isinstance(flag.default, str) else "x"
         typed = [f"--{long}={value}"] if flag.value_is_optional else [f"--{long}", value]
         for arguments in ([*typed, *path], [*path, *typed]):
-            assert _taken(arguments)[0] == path, recorded
+            assert _pop_command(arguments)[0] == path, recorded
             assert parse([*command.flags, *GLOBAL], arguments, command=name).flags.is_given(long)
 
 

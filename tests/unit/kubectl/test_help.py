@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from knarr.kubectl.flags import parse
 from knarr.kubectl.help import EXAMPLES, KUBECTL_ORDER
-from knarr.kubectl.main import _taken, names
+from knarr.kubectl.main import _pop_command, names
 from knarr.kubectl.session import GLOBAL
 
 BIN = Path(sys.executable).parent
@@ -28,7 +28,7 @@ def shell(script: str) -> str:
 def test_examples_use_flags_that_exist(name: str) -> None:
     for example in EXAMPLES[name]:
         arguments = shlex.split(f"{name} {example}")
-        path, command, _ = _taken(arguments)
+        path, command, _ = _pop_command(arguments)
         assert command is not None and path == name.split()
         parse([*command.flags, *GLOBAL], arguments, command=name).check_required(command.flags)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from knarr.client.jsonpath import JsonPath, PathError, relaxed
+from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 
 TYPES: dict[str, Any] = {
     "bools": [True, False, True, False],
@@ -113,4 +113,4 @@ def test_errors(template: str, message: str) -> None:
 
 @pytest.mark.parametrize("text", ["metadata.name", ".metadata.name", "{metadata.name}", "{.metadata.name}"])
 def test_relaxed(text: str) -> None:
-    assert relaxed(text) == "{.metadata.name}"
+    assert normalize_path(text) == "{.metadata.name}"

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.resource.local_patch import patched
+from knarr.kubectl.resource.local_patch import patch_locally
 
 
 def check(item: Any, operation: dict[str, Any], expected: Any) -> None:
-    assert patched(item, [operation], "json") == expected
+    assert patch_locally(item, [operation], "json") == expected
 
 
 def test_each_operation() -> None:
@@ -35,10 +35,10 @@ def test_mistakes() -> None:
         {"op": "invent", "path": "/a"},
     ):
         with pytest.raises(CommandError):
-            patched({"a": 1, "list": [1]}, [operation], "json")
+            patch_locally({"a": 1, "list": [1]}, [operation], "json")
 
 
 def test_the_original_stays_as_it_is() -> None:
     item = {"a": [1]}
-    patched(item, [{"op": "add", "path": "/a/-", "value": 2}], "json")
+    patch_locally(item, [{"op": "add", "path": "/a/-", "value": 2}], "json")
     assert item == {"a": [1]}

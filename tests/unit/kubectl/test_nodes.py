@@ -8,7 +8,7 @@ import pytest
 from knarr.client.drain import Options, Verdict, verdict
 from knarr.client.errors import NotFound
 from knarr.kits.text.gofmt import duration
-from knarr.kubectl.commands.taint import changed, parse
+from knarr.kubectl.commands.taint import apply_taints, parse
 from knarr.kubectl.errors import CommandError
 
 OLD = {"key": "a", "value": "1", "effect": "NoSchedule"}
@@ -17,11 +17,11 @@ OLD = {"key": "a", "value": "1", "effect": "NoSchedule"}
 def test_taints() -> None:
     wanted, removed = parse(["b=2:NoExecute", "a-"])
     assert wanted == [{"key": "b", "value": "2", "effect": "NoExecute"}]
-    assert changed([OLD], wanted, [], overwrite=False) == ("tainted", [*wanted, OLD])
-    assert changed([OLD], [], removed, overwrite=False) == ("untainted", [])
-    assert changed([OLD], [OLD | {"value": "2"}], [], overwrite=True) == ("modified", [OLD | {"value": "2"}])
+    assert apply_taints([OLD], wanted, [], overwrite=False) == ("tainted", [*wanted, OLD])
+    assert apply_taints([OLD], [], removed, overwrite=False) == ("untainted", [])
+    assert apply_taints([OLD], [OLD | {"value": "2"}], [], overwrite=True) == ("modified", [OLD | {"value": "2"}])
     with pytest.raises(CommandError, match='taint "a:NoExecute" not found'):
-        changed([OLD], [], [{"key": "a", "effect": "NoExecute"}], overwrite=False)
+        apply_taints([OLD], [], [{"key": "a", "effect": "NoExecute"}], overwrite=False)
 
 
 @pytest.mark.parametrize(

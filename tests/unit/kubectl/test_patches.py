@@ -20,7 +20,7 @@ from knarr.client.discovery import Served
 from knarr.client.protocol import Resource
 from knarr.kubectl.apply import create_patch as patches
 from knarr.kubectl.apply.patch_schema import Schema, schema
-from knarr.kubectl.apply.patcher import Update, change, difference
+from knarr.kubectl.apply.patcher import Update, three_way_patch, two_way_patch
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.resource.mutation import with_configuration
 from knarr.kubectl.session import Place
@@ -231,9 +231,9 @@ def test_a_field_of_a_newer_server_needs_a_merge_patch() -> None:
     """Nobody knows how its lists are merged, so they are replaced."""
     place = Place(Served(Resource("", "v1", "pods", "Pod"), frozenset(), frozenset(), frozenset(), preferred=True))
     old, new = ({"spec": {"future": {"list": [{"name": name}]}}} for name in "ab")
-    assert change(place, old, new) == ("merge", new)
-    assert difference(place, new, old) == ("merge", new)
-    assert change(place, old, old | {"kind": "Pod"}) == ("strategic", {"kind": "Pod"})
+    assert two_way_patch(place, old, new) == ("merge", new)
+    assert three_way_patch(place, new, old) == ("merge", new)
+    assert two_way_patch(place, old, old | {"kind": "Pod"}) == ("strategic", {"kind": "Pod"})
 
 
 def pod(images: dict[str, str], **labels: str) -> Object:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from knarr.client.errors import InputError
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.remote.ports import Port, addresses, forwarded
+from knarr.kubectl.remote.ports import Port, addresses, parse_ports
 
 POD = {
     "kind": "Pod",
@@ -38,7 +38,7 @@ SERVICE = {
     ],
 )
 def test_ports_of_a_pod(word: str, port: Port) -> None:
-    assert forwarded([word], POD, POD) == [port]
+    assert parse_ports([word], POD, POD) == [port]
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ def test_ports_of_a_pod(word: str, port: Port) -> None:
     [("80", Port(80, 8080)), ("front", Port(80, 8080)), (":front", Port(0, 8080)), ("8888:90", Port(8888, 90))],
 )
 def test_ports_of_a_service_mean_those_behind_it(word: str, port: Port) -> None:
-    assert forwarded([word], SERVICE, POD) == [port]
+    assert parse_ports([word], SERVICE, POD) == [port]
 
 
 @pytest.mark.parametrize(
@@ -65,7 +65,7 @@ def test_ports_of_a_service_mean_those_behind_it(word: str, port: Port) -> None:
 )
 def test_wrong_ports(word: str, item: dict[str, object], why: str) -> None:
     with pytest.raises((CommandError, InputError), match=why):
-        forwarded([word], item, POD)
+        parse_ports([word], item, POD)
 
 
 def test_addresses_and_which_of_them_must_work() -> None:

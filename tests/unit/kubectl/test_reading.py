@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 from knarr.client.errors import InputError
 from knarr.kubectl.commands.wait import condition
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.explain.openapi_v3 import Explainer, wrapped
+from knarr.kubectl.explain.openapi_v3 import Explainer, wrap
 from knarr.kubectl.printers.sorter import sort_objects
 
 
@@ -35,9 +35,9 @@ def test_sort() -> None:
 
 
 def test_wrapped() -> None:
-    assert wrapped("one two three", 7) == "one two\nthree"
-    assert wrapped("a https://example.com/long b", 5) == "a\nhttps://example.com/long\nb"
-    assert wrapped("a\n\nb ", 5) == "a\n\nb "
+    assert wrap("one two three", 7) == "one two\nthree"
+    assert wrap("a https://example.com/long b", 5) == "a\nhttps://example.com/long\nb"
+    assert wrap("a\n\nb ", 5) == "a\n\nb "
 
 
 def test_explain_recursion() -> None:

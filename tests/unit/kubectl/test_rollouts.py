@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.workloads.rollouts import same, status
+from knarr.kubectl.workloads.rollouts import same_template, status
 
 
 def workload(kind: str, spec: dict[str, Any] | None = None, **found: Any) -> dict[str, Any]:
@@ -75,5 +75,5 @@ def test_failures() -> None:
 def test_templates_are_compared_without_their_hash() -> None:
     spec = {"containers": []}
     left = {"metadata": {"labels": {"a": "b", "pod-template-hash": "1"}}, "spec": spec}
-    assert same(left, {"metadata": {"creationTimestamp": None, "labels": {"a": "b"}}, "spec": spec})
-    assert not same(left, {"metadata": {"labels": {}}, "spec": spec})
+    assert same_template(left, {"metadata": {"creationTimestamp": None, "labels": {"a": "b"}}, "spec": spec})
+    assert not same_template(left, {"metadata": {"labels": {}}, "spec": spec})

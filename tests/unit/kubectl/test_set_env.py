@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from knarr.kubectl import main
-from knarr.kubectl.commands.set_.env import parse, updated
+from knarr.kubectl.commands.set_.env import parse, update_variables
 from knarr.kubectl.errors import CommandError
 
 
@@ -18,9 +18,9 @@ def test_parse() -> None:
 
 def test_updated() -> None:
     a, b, new = {"name": "A", "value": "1"}, {"name": "B", "value": "1"}, {"name": "A", "value": "2"}
-    assert updated([a, b], [new, {"name": "C"}], ["B"]) == [new, {"name": "C"}]
-    assert updated([], [new, a], []) == [new]
-    assert updated([a, b], [], []) == [a, b]
+    assert update_variables([a, b], [new, {"name": "C"}], ["B"]) == [new, {"name": "C"}]
+    assert update_variables([], [new, a], []) == [new]
+    assert update_variables([a, b], [], []) == [a, b]
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 
 import pytest
-from knarr.load.processes import Found, control_plane, listener
+from knarr.load.processes import RoleProcess, control_plane, listener
 
 PROGRAM = """
 import socket, sys
@@ -60,4 +60,7 @@ def test_the_etcd_of_another_cluster_is_left_alone(start: Start) -> None:
     etcd, etcd_port = start("etcd", "127.0.0.1", 0)
     server, port = start("kube-apiserver", "127.0.0.1", 0, etcd_port)
     accept(etcd, 1)
-    assert control_plane([("127.0.0.1", port)]) == [Found("etcd", etcd.pid), Found("kube-apiserver", server.pid)]
+    assert control_plane([("127.0.0.1", port)]) == [
+        RoleProcess("etcd", etcd.pid),
+        RoleProcess("kube-apiserver", server.pid),
+    ]

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from knarr.cluster.refusal import Refusal
 from knarr.load.scenario import Create, List, Together, Watch, find, parse, shipped
-from knarr.load.steps import LABEL, labelled
+from knarr.load.steps import LABEL, with_run_label
 
 MANUAL = Path(__file__).parents[3] / "docs" / "load.md"
 MAP = "object: {apiVersion: v1, kind: ConfigMap, metadata: {name: a}}"
@@ -132,7 +132,7 @@ def test_steps_can_be_done_together() -> None:
 def test_objects_are_labelled_down_to_their_pods() -> None:
     spec = {"selector": {"matchLabels": {"app": "a-$N"}}, "template": {"spec": {"containers": []}}}
     template = {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "a"}, "spec": spec}
-    made = labelled(template, "run", hollow=True)
+    made = with_run_label(template, "run", hollow=True)
     assert made["metadata"] == {"name": "a", "labels": {LABEL: "run"}}
     pod = made["spec"]["template"]
     assert pod["metadata"] == {"labels": {LABEL: "run"}}

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
-from knarr.load.host import connections, is_here
+from knarr.load.host import connection_budget, is_here
 from knarr.load.html_report import comparison_page, page
 from knarr.load.report import compare, text
 from knarr.load.server_metrics import Metrics
@@ -129,9 +129,9 @@ def test_nodes_share_connections_where_files_are_few(
 ) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, limit))
     monkeypatch.setattr("resource.setrlimit", lambda _, limits: None)
-    assert connections(nodes, 18, 0) == wanted
+    assert connection_budget(nodes, 18, 0) == wanted
     with pytest.raises(Refusal, match=f"this run needs 20228 open files, but the limit is {limit}") as refused:
-        connections(100_000, 18, 110_000)
+        connection_budget(100_000, 18, 110_000)
     assert "ulimit -n 20228" in refused.value.hint
 
 

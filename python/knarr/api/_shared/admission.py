@@ -35,7 +35,7 @@ _NAMED_RULE = TypeRules(
     rules=(at("resourceNames", at("[*]", text("pathSegment")), unique()), native("admissionRule")),
 )
 
-#: To which requests a policy applies, or the binding of one.
+#: Selects the requests that a policy or its binding applies to.
 MATCH_RESOURCES = TypeRules(
     "MatchResources",
     type=f"{_GROUP}.MatchResources",

@@ -34,11 +34,11 @@ _CPU = {
 }
 
 
-def _named(detail: str) -> Node:
+def _name_rule(detail: str) -> Node:
     return first(required(detail), text("pathSegment"))
 
 
-_REFERENCE = (at("kind", _named("")), at("name", _named("")))
+_REFERENCE = (at("kind", _name_rule("")), at("name", _name_rule("")))
 
 _TARGET = TypeRules(
     "MetricTarget",
@@ -57,7 +57,7 @@ _TARGET = TypeRules(
 )
 
 _VALUES = not_(any_of(is_set("target.value", pointer=True), is_set("target.averageValue", pointer=True)))
-_METRIC = (at("metric.name", _named("must specify a metric name")), at("target", apply("MetricTarget")))
+_METRIC = (at("metric.name", _name_rule("must specify a metric name")), at("target", apply("MetricTarget")))
 _RESOURCE = (
     at("target", apply("MetricTarget")),
     when(

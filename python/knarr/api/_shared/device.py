@@ -37,7 +37,7 @@ def some(path: str, limit: int, *rules: Node, key: str = "") -> Node:
     return at(path, at("[*]", *rules), at_most(limit), *((unique(key, report=key),) if key else ()))
 
 
-#: The names of requests that something is about.
+#: A list of references to requests, by name.
 REQUESTS = at("requests", at("[*]", native("deviceRequestRef")), at_most(32), unique())
 
 SELECTORS = some("selectors", 32, at("cel", first(required(pointer=True), at("expression", _EXPRESSION))))
@@ -66,7 +66,7 @@ TOLERATION = TypeRules(
 )
 
 
-def _counted(type_: str) -> TypeRules:
+def _count_defaults(type_: str) -> TypeRules:
     """One device, unless another number or all are requested."""
     return TypeRules(
         f"{type_}.default",
@@ -94,10 +94,10 @@ DEVICES = TypeRules(
         at("allocationMode", one_of("All", "ExactCount")),
         at("tolerations[*]", apply("DeviceToleration")),
     ),
-    uses=(TOLERATION, _counted("ExactDeviceRequest"), _counted("DeviceSubRequest")),
+    uses=(TOLERATION, _count_defaults("ExactDeviceRequest"), _count_defaults("DeviceSubRequest")),
 )
 
-_ONE = "exactly one of `exactly` or `firstAvailable` is required"
+_EXACTLY_ONE = "exactly one of `exactly` or `firstAvailable` is required"
 
 CLAIM = TypeRules(
     "DeviceClaim",
@@ -109,10 +109,10 @@ CLAIM = TypeRules(
             at("firstAvailable", when(is_set(), at_most(8), unique("name", report="name"))),
             at("firstAvailable[*]", at("name", text("dns1123Label", empty=True)), apply("RequestedDevices")),
             at("exactly", when(is_set(pointer=True), apply("RequestedDevices"))),
-            when(all_of(is_unset("exactly", pointer=True), is_unset("firstAvailable")), fail("required", _ONE)),
+            when(all_of(is_unset("exactly", pointer=True), is_unset("firstAvailable")), fail("required", _EXACTLY_ONE)),
             when(
                 all_of(is_set("exactly", pointer=True), is_set("firstAvailable")),
-                fail("invalid", f"{_ONE}, but multiple fields are set", value_at="nothing"),
+                fail("invalid", f"{_EXACTLY_ONE}, but multiple fields are set", value_at="nothing"),
             ),
             key="name",
         ),

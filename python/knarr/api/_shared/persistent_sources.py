@@ -4,7 +4,7 @@ from knarr.declare import TypeRules
 from knarr.declare.json import Nodes
 from knarr.declare.rules import all_of, at, fail, is_set, is_unset, is_value, name, native, required, text, union, when
 
-from .volume import AZURE_DISK, GCE_DISK, HOST_PATH, SOURCES, filled, iscsi, secret_ref
+from .volume import AZURE_DISK, GCE_DISK, HOST_PATH, SOURCES, field_defaults, iscsi, secret_ref
 
 #: In the order in which Kubernetes looks for the first one.
 _ORDER = (
@@ -43,7 +43,7 @@ _OWN: dict[str, Nodes] = {
 
 MEMBERS = {field: (SOURCES | _OWN)[field] for field in _ORDER}
 
-#: The rules, at a PersistentVolumeSpec.
+#: Requires exactly one source in a PersistentVolumeSpec.
 ONE_SOURCE = (
     union(MEMBERS, many="may not specify more than 1 volume type", none="must specify a volume type"),
     GCE_DISK,
@@ -57,9 +57,9 @@ ONE_SOURCE = (
 SOURCE_DEFAULTS: tuple[TypeRules, ...] = (
     HOST_PATH,
     AZURE_DISK,
-    filled("RBDPersistentVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
-    filled("ISCSIPersistentVolumeSource", iscsiInterface="default"),
-    filled("ScaleIOPersistentVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
+    field_defaults("RBDPersistentVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
+    field_defaults("ISCSIPersistentVolumeSource", iscsiInterface="default"),
+    field_defaults("ScaleIOPersistentVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
 )
 
 __all__ = ["MEMBERS", "ONE_SOURCE", "SOURCE_DEFAULTS"]

@@ -18,8 +18,8 @@ from knarr.declare.rules import (
     when,
 )
 
-_MANY = "may not specify more than 1 handler type"
-_NONE = "must specify a handler type"
+_MANY_HANDLERS = "may not specify more than 1 handler type"
+_NO_HANDLER = "must specify a handler type"
 
 HTTP_GET_ACTION = TypeRules(
     "HTTPGetAction",
@@ -41,7 +41,7 @@ _COMMON: dict[str, Nodes] = {
 
 LIFECYCLE_HANDLER = TypeRules(
     "LifecycleHandler",
-    rules=(union({**_COMMON, "sleep": (native("sleepSeconds"),)}, many=_MANY, none=_NONE),),
+    rules=(union({**_COMMON, "sleep": (native("sleepSeconds"),)}, many=_MANY_HANDLERS, none=_NO_HANDLER),),
     uses=(HTTP_GET_ACTION,),
 )
 
@@ -55,7 +55,7 @@ PROBE = TypeRules(
         set_to("failureThreshold", 3),
     ),
     rules=(
-        union({**_COMMON, "grpc": (at("port", native("portNumberOrName")),)}, many=_MANY, none=_NONE),
+        union({**_COMMON, "grpc": (at("port", native("portNumberOrName")),)}, many=_MANY_HANDLERS, none=_NO_HANDLER),
         at("initialDelaySeconds", between(0)),
         at("timeoutSeconds", between(0)),
         at("periodSeconds", between(0)),

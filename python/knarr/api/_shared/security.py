@@ -167,8 +167,8 @@ def in_containers(*rules: Node) -> list[Node]:
 _NOT_FOR_LINUX = at(
     "securityContext.windowsOptions", forbidden_pointer("windows options cannot be set for a linux pod")
 )
-_OF_BOTH = ("appArmorProfile", "runAsGroup", "runAsUser", "seLinuxOptions", "seccompProfile")
-_OF_POD = (
+_COMMON_FIELDS = ("appArmorProfile", "runAsGroup", "runAsUser", "seLinuxOptions", "seccompProfile")
+_POD_FIELDS = (
     "fsGroup",
     "fsGroupChangePolicy",
     "seLinuxChangePolicy",
@@ -176,7 +176,7 @@ _OF_POD = (
     "supplementalGroupsPolicy",
     "sysctls",
 )
-_OF_CONTAINER = ("allowPrivilegeEscalation", "capabilities", "privileged", "procMount", "readOnlyRootFilesystem")
+_CONTAINER_FIELDS = ("allowPrivilegeEscalation", "capabilities", "privileged", "procMount", "readOnlyRootFilesystem")
 
 #: A PodSpec that names its operating system cannot have the fields of the other one.
 OPERATING_SYSTEM = TypeRules(
@@ -187,11 +187,11 @@ OPERATING_SYSTEM = TypeRules(
         when(
             is_value("os.name", "windows"),
             *_not_for_windows("hostIPC", "hostPID", "hostUsers", "shareProcessNamespace"),
-            at("securityContext", *_not_for_windows(*_OF_BOTH, *_OF_POD)),
+            at("securityContext", *_not_for_windows(*_COMMON_FIELDS, *_POD_FIELDS)),
             *in_containers(at("securityContext", apply("SecurityContext.windows"))),
         ),
     ),
-    uses=(TypeRules("SecurityContext.windows", rules=_not_for_windows(*_OF_BOTH, *_OF_CONTAINER)),),
+    uses=(TypeRules("SecurityContext.windows", rules=_not_for_windows(*_COMMON_FIELDS, *_CONTAINER_FIELDS)),),
 )
 
 __all__ = [

@@ -41,15 +41,17 @@ def _default_mode(type_: str) -> TypeRules:
     return TypeRules(f"{type_}.default", type=f"io.k8s.api.core.v1.{type_}", defaults=(set_to("defaultMode", 0o644),))
 
 
-def filled(type_: str, **values: str | bool) -> TypeRules:
+def field_defaults(type_: str, **values: str | bool) -> TypeRules:
     """Default values for the fields of a type in core/v1."""
     defaults = tuple(set_to(field, value) for field, value in values.items())
     return TypeRules(f"{type_}.default", type=f"io.k8s.api.core.v1.{type_}", defaults=defaults)
 
 
 #: Defaults that a PersistentVolume of the same source has too.
-HOST_PATH = filled("HostPathVolumeSource", type="")
-AZURE_DISK = filled("AzureDiskVolumeSource", cachingMode="ReadWrite", fsType="ext4", readOnly=False, kind="Shared")
+HOST_PATH = field_defaults("HostPathVolumeSource", type="")
+AZURE_DISK = field_defaults(
+    "AzureDiskVolumeSource", cachingMode="ReadWrite", fsType="ext4", readOnly=False, kind="Shared"
+)
 
 KEY_TO_PATH = TypeRules(
     "KeyToPath",
@@ -290,9 +292,9 @@ VOLUME = TypeRules(
         _default_mode("DownwardAPIVolumeSource"),
         _default_mode("ProjectedVolumeSource"),
         HOST_PATH,
-        filled("RBDVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
-        filled("ISCSIVolumeSource", iscsiInterface="default"),
-        filled("ScaleIOVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
+        field_defaults("RBDVolumeSource", pool="rbd", user="admin", keyring="/etc/ceph/keyring"),
+        field_defaults("ISCSIVolumeSource", iscsiInterface="default"),
+        field_defaults("ScaleIOVolumeSource", storageMode="ThinProvisioned", fsType="xfs"),
         AZURE_DISK,
         TypeRules(
             "ImageVolume.default",
@@ -302,4 +304,4 @@ VOLUME = TypeRules(
     ),
 )
 
-__all__ = ["AZURE_DISK", "GCE_DISK", "HOST_PATH", "SOURCES", "VOLUME", "filled", "iscsi", "secret_ref"]
+__all__ = ["AZURE_DISK", "GCE_DISK", "HOST_PATH", "SOURCES", "VOLUME", "field_defaults", "iscsi", "secret_ref"]

@@ -36,14 +36,14 @@ def template_warnings(changed: str) -> Nodes:
     )
 
 
-#: Of a workload that may have a name that its pods cannot have.
+#: Warnings for a workload, whose name may be unsuitable for its pods.
 WORKLOAD_WARNINGS: Nodes = (
     when(updating(), otherwise=[native("nameWarning", becomes="Pod names and hostnames")]),
     *template_warnings("spec"),
 )
 
 _FEWER = "cannot be decremented"
-#: At a status: how often a name was taken only grows.
+#: A status's collisionCount may only grow.
 COLLISIONS: Node = at(
     "collisionCount",
     when(

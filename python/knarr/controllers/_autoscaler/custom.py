@@ -15,7 +15,7 @@ from urllib.parse import quote, urlencode
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.codec import Quantity
-from knarr.controllers._autoscaler.replicas import Tolerance, Unmeasured, Usage, Wanted, decide
+from knarr.controllers._autoscaler.replicas import MetricsError, MetricTarget, Tolerance, Usage, decide
 from knarr.controllers._discovery import find_resource
 from knarr.controllers.runtime.declare import Question, Views
 from knarr.controllers.runtime.objects import condition
@@ -24,7 +24,7 @@ from knarr.values import selector_text
 _CUSTOM: Final = "custom.metrics.k8s.io"
 _CUSTOM_VERSIONS: Final = ("v1beta2", "v1beta1")
 _EXTERNAL: Final = "external.metrics.k8s.io"
-_UNABLE: Final = "unable to fetch metrics from custom metrics API: "
+_FETCH_FAILED: Final = "unable to fetch metrics from custom metrics API: "
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,81 +41,81 @@ class Workload:
 
 
 def measure(views: Views, kind: str, source: Object, workload: Workload) -> tuple[int, str, Object]:
-    """The number of replicas for one metric, the metric's name, and the status of its source. Raises Unmeasured."""
+    """The number of replicas for one metric, the metric's name, and the status of its source. Raises MetricsError."""
     replicas, name, current = _MEASURES[kind](views, source, workload)
     status = {key: source[key] for key in ("describedObject", "metric") if key in source}
     return replicas, name, status | {"current": current}
 
 
-def _of_pods(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
+def _measure_pods(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
     name = source["metric"]["name"]
     try:
         values = _custom_values(views, workload.namespace, "pods/*", source["metric"], workload.selector)
         if not values:
-            raise Unmeasured("no metrics returned from custom metrics API")
-    except Unmeasured as error:
-        raise Unmeasured(f"unable to get metric {name}: {error}") from None
+            raise MetricsError("no metrics returned from custom metrics API")
+    except MetricsError as error:
+        raise MetricsError(f"unable to get metric {name}: {error}") from None
     usage = {pod: Usage(value, workload.now, timedelta()) for pod, value in values}
-    wanted = Wanted("", average=Quantity(source["target"]["averageValue"]).milli)
+    wanted = MetricTarget("", average=Quantity(source["target"]["averageValue"]).milli)
     found = decide(workload.pods, usage, wanted, workload.desired, workload.tolerance, workload.now)
     return found.replicas, f"pods metric {name}", {"averageValue": str(Quantity.from_milli(found.average))}
 
 
-def _of_object(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
+def _measure_object(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
     metric, about, target = source["metric"], source["describedObject"], source["target"]
     name, per_pod = metric["name"], target["type"] == "AverageValue"
     if target["type"] not in ("Value", "AverageValue") or ("averageValue" if per_pod else "value") not in target:
-        raise Unmeasured("invalid object metric source: neither a value target nor an average value target was set")
+        raise MetricsError("invalid object metric source: neither a value target nor an average value target was set")
     try:
-        values = _custom_values(views, workload.namespace, _subject(views, about), metric)
+        values = _custom_values(views, workload.namespace, _object_path(views, about), metric)
         if len(values) != 1:
             count = f"the custom metrics API server returned {len(values)} results when we asked for exactly one"
-            raise Unmeasured(_UNABLE + count)
-    except Unmeasured as error:
+            raise MetricsError(_FETCH_FAILED + count)
+    except MetricsError as error:
         why = f"unable to get metric {name}: {about['kind']} on {workload.namespace} {about['name']}/{error}"
-        raise Unmeasured(why) from None
+        raise MetricsError(why) from None
     if per_pod:
-        return _by_average(values[0][1], source, workload)
-    return _by_total(values[0][1], target, workload, f"{about['kind']} metric {name}")
+        return _replicas_for_average(values[0][1], source, workload)
+    return _replicas_for_value(values[0][1], target, workload, f"{about['kind']} metric {name}")
 
 
-def _subject(views: Views, about: Object) -> str:
+def _object_path(views: Views, about: Object) -> str:
     """The part of the path that names an object. A Namespace always means the autoscaler's own."""
     if about["kind"] == "Namespace" and not about.get("apiVersion", "").rpartition("/")[0]:
         return "metrics"
     resource = find_resource(views, about)
     if resource is None:
-        raise Unmeasured(
-            f'{_UNABLE}unable to map kind {about["kind"]} to resource: no matches for kind "{about["kind"]}"'
+        raise MetricsError(
+            f'{_FETCH_FAILED}unable to map kind {about["kind"]} to resource: no matches for kind "{about["kind"]}"'
         )
     return f"{resource.group_resource}/{quote(about['name'], safe='')}"
 
 
-def _external(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
+def _measure_external(views: Views, source: Object, workload: Workload) -> tuple[int, str, Object]:
     metric, namespace = source["metric"], workload.namespace
     path = f"/apis/{_EXTERNAL}/v1beta1/namespaces/{namespace}/{quote(metric['name'], safe='')}"
     (response,) = views.ask(Question(path + _query(labelSelector=_selector(metric))))
     try:
         values = _values(response, "external", f"{metric['name']}.{_EXTERNAL}")
         if not values:
-            raise Unmeasured("no metrics returned from external metrics API")
-    except Unmeasured as error:
-        which = f"{namespace}/{metric['name']}/{_go(metric.get('selector'))}"
-        raise Unmeasured(f"unable to get external metric {which}: {error}") from None
+            raise MetricsError("no metrics returned from external metrics API")
+    except MetricsError as error:
+        which = f"{namespace}/{metric['name']}/{_format_selector(metric.get('selector'))}"
+        raise MetricsError(f"unable to get external metric {which}: {error}") from None
     total = sum(value for _, value in values)
     if "averageValue" in source["target"]:
-        return _by_average(total, source, workload)
-    return _by_total(total, source["target"], workload, _external_name(metric))
+        return _replicas_for_average(total, source, workload)
+    return _replicas_for_value(total, source["target"], workload, _external_name(metric))
 
 
 _MEASURES: Final[dict[str, Callable[[Views, Object, Workload], tuple[int, str, Object]]]] = {
-    "Pods": _of_pods,
-    "Object": _of_object,
-    "External": _external,
+    "Pods": _measure_pods,
+    "Object": _measure_object,
+    "External": _measure_external,
 }
 
 
-def _by_total(value: int, target: Object, workload: Workload, name: str) -> tuple[int, str, Object]:
+def _replicas_for_value(value: int, target: Object, workload: Workload, name: str) -> tuple[int, str, Object]:
     """For a Value target: the number of ready pods times the ratio of the value to the target."""
     ratio = value / Quantity(target["value"]).milli
     if not workload.desired:
@@ -123,13 +123,15 @@ def _by_total(value: int, target: Object, workload: Workload, name: str) -> tupl
     elif workload.tolerance.covers(ratio):
         replicas = workload.desired
     elif not workload.pods:
-        raise Unmeasured("unable to calculate ready pods: no pods returned by selector while calculating replica count")
+        raise MetricsError(
+            "unable to calculate ready pods: no pods returned by selector while calculating replica count"
+        )
     else:
         replicas = math.ceil(ratio * sum(_is_ready(pod) for pod in workload.pods))
     return replicas, name, {"value": str(Quantity.from_milli(value))}
 
 
-def _by_average(value: int, source: Object, workload: Workload) -> tuple[int, str, Object]:
+def _replicas_for_average(value: int, source: Object, workload: Workload) -> tuple[int, str, Object]:
     """A target of the type AverageValue: as many pods as it takes to share the value."""
     target, actual = Quantity(source["target"]["averageValue"]).milli, workload.actual
     replicas = actual if actual and workload.tolerance.covers(value / (target * actual)) else -(-value // target)
@@ -149,10 +151,10 @@ def _custom_values(
     (group,) = views.ask(Question(f"/apis/{_CUSTOM}"))
     if isinstance(group, ApiError):
         missing = f"no custom metrics API ({_CUSTOM}) registered"
-        raise Unmeasured(_UNABLE + (missing if isinstance(group, NotFound) else group.message))
+        raise MetricsError(_FETCH_FAILED + (missing if isinstance(group, NotFound) else group.message))
     version = next((each["version"] for each in group["versions"] if each["version"] in _CUSTOM_VERSIONS), None)
     if version is None:
-        raise Unmeasured(_UNABLE + "no known available metric versions found")
+        raise MetricsError(_FETCH_FAILED + "no known available metric versions found")
     path = f"/apis/{_CUSTOM}/{version}/namespaces/{namespace}/{subject}/{quote(metric['name'], safe='')}"
     query = _query(labelSelector=selector, metricLabelSelector=_selector(metric))
     (response,) = views.ask(Question(path + query))
@@ -164,7 +166,7 @@ def _selector(metric: Object) -> str:
     try:
         return selector_text(metric.get("selector"))
     except KeyError as error:
-        raise Unmeasured(f"the selector of the metric {metric['name']} is invalid: {error}") from None
+        raise MetricsError(f"the selector of the metric {metric['name']} is invalid: {error}") from None
 
 
 def _query(**parameters: str) -> str:
@@ -176,23 +178,23 @@ def _values(response: Object | ApiError, api: str, resource: str) -> list[tuple[
     """The name of each item's object, and its value in thousandths."""
     unable = f"unable to fetch metrics from {api} metrics API: "
     if isinstance(response, NotFound) and response.message.startswith("404 page not found"):  # not from an adapter
-        raise Unmeasured(f"{unable}the server could not find the requested resource (get {resource})")
+        raise MetricsError(f"{unable}the server could not find the requested resource (get {resource})")
     if isinstance(response, ApiError):
-        raise Unmeasured(unable + response.message)
+        raise MetricsError(unable + response.message)
     try:
         items = response.get("items") or ()
         return [
             ((each.get("describedObject") or {}).get("name", ""), Quantity(str(each["value"])).milli) for each in items
         ]
     except (AttributeError, KeyError, TypeError, ValueError) as error:
-        raise Unmeasured(f"{unable}malformed response: {error!r}") from None
+        raise MetricsError(f"{unable}malformed response: {error!r}") from None
 
 
 def _external_name(metric: Object) -> str:
-    return f"external metric {metric['name']}({_go(metric.get('selector'))})"
+    return f"external metric {metric['name']}({_format_selector(metric.get('selector'))})"
 
 
-def _go(selector: Object | None) -> str:
+def _format_selector(selector: Object | None) -> str:
     """A LabelSelector as Go prints it."""
     if selector is None:
         return "nil"

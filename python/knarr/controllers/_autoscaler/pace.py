@@ -14,13 +14,13 @@ from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 
-_WINDOW: Final = 300  # the default stabilization window
-_FACTOR: Final = 2  # without a behavior, one step multiplies the replicas by at most this factor
-_AT_ONCE: Final = 4  # one step may always scale up to this many replicas
-_RANGE: Final = ("DesiredWithinRange", "the desired count is within the acceptable range")
+_WINDOW_SECONDS: Final = 300  # the default stabilization window
+_SCALE_UP_FACTOR: Final = 2  # without a behavior, one step multiplies the replicas by at most this factor
+_SCALE_UP_MIN: Final = 4  # one step may always scale up to this many replicas
+_WITHIN_RANGE: Final = ("DesiredWithinRange", "the desired count is within the acceptable range")
 
 
-class Change(NamedTuple):
+class ScaleEvent(NamedTuple):
     """A rescaling."""
 
     by: int  # the number of pods, negative for fewer
@@ -33,11 +33,11 @@ class Recommendation(NamedTuple):
 
 
 @dataclass(slots=True)
-class Past:
+class History:
     """The history of one autoscaler."""
 
     recommended: list[Recommendation] = field(default_factory=list)
-    changes: list[Change] = field(default_factory=list)
+    changes: list[ScaleEvent] = field(default_factory=list)
     tried: tuple[int, int, datetime] | None = None  # the old and new size of a planned rescaling
     pods: frozenset[str] = frozenset()
 
@@ -51,14 +51,18 @@ class Step(NamedTuple):
     limit: tuple[str, str]  # reason and message of ScalingLimited
 
 
-def step(past: Past, spec: Object, current: int, wanted: int, now: datetime) -> Step:
+def step(past: History, spec: Object, current: int, wanted: int, now: datetime) -> Step:
     """Record the recommendation `wanted`, and apply the stabilization windows and rate limits to it."""
     behavior = spec.get("behavior")
     up, down = ((behavior or {}).get(way) or {} for way in ("scaleUp", "scaleDown"))
     window_up = up.get("stabilizationWindowSeconds") or 0
     window_down = down.get("stabilizationWindowSeconds")
-    window_down = _WINDOW if window_down is None else window_down
-    steady = _steady(past, current, wanted, now, window_up, window_down) if behavior else _highest(past, wanted, now)
+    window_down = _WINDOW_SECONDS if window_down is None else window_down
+    steady = (
+        _stabilize(past, current, wanted, now, window_up, window_down)
+        if behavior
+        else _highest_recommendation(past, wanted, now)
+    )
     past.recommended.append(Recommendation(wanted, now))
     oldest = now - timedelta(seconds=max(window_up, window_down))
     past.recommended = [one for one in past.recommended if one.at >= oldest]
@@ -76,18 +80,18 @@ def step(past: Past, spec: Object, current: int, wanted: int, now: datetime) -> 
         )
     low, high = spec.get("minReplicas", 1), spec["maxReplicas"]
     if behavior:
-        replicas, limit = _paced(past, up, down, current, steady, low, high, now)
+        replicas, limit = _apply_behavior(past, up, down, current, steady, low, high, now)
     else:
-        replicas, limit = _bounded(current, steady, low, high)
+        replicas, limit = _apply_default_limits(current, steady, low, high)
     return Step(replicas, able, replicas != steady, limit)
 
 
-def _highest(past: Past, wanted: int, now: datetime) -> int:
-    oldest = now - timedelta(seconds=_WINDOW)
+def _highest_recommendation(past: History, wanted: int, now: datetime) -> int:
+    oldest = now - timedelta(seconds=_WINDOW_SECONDS)
     return max([wanted, *(one.replicas for one in past.recommended if one.at >= oldest)])
 
 
-def _steady(past: Past, current: int, wanted: int, now: datetime, window_up: int, window_down: int) -> int:
+def _stabilize(past: History, current: int, wanted: int, now: datetime, window_up: int, window_down: int) -> int:
     """Scale up at most to the lowest recommendation of one window, and down at most to the highest of the other."""
     after_up, after_down = (now - timedelta(seconds=window) for window in (window_up, window_down))
     lowest = min([wanted, *(one.replicas for one in past.recommended if one.at > after_up)])
@@ -95,32 +99,32 @@ def _steady(past: Past, current: int, wanted: int, now: datetime, window_up: int
     return min(max(current, lowest), highest)
 
 
-def _bounded(current: int, wanted: int, low: int, high: int) -> tuple[int, tuple[str, str]]:
-    limit = max(_FACTOR * current, _AT_ONCE)
+def _apply_default_limits(current: int, wanted: int, low: int, high: int) -> tuple[int, tuple[str, str]]:
+    limit = max(_SCALE_UP_FACTOR * current, _SCALE_UP_MIN)
     if wanted < low:
         return low, _too_few()
     if wanted > min(high, limit):
         return min(high, limit), _too_fast("increasing", "ScaleUpLimit") if high > limit else _too_many()
-    return wanted, _RANGE
+    return wanted, _WITHIN_RANGE
 
 
-def _paced(
-    past: Past, up: Object, down: Object, current: int, wanted: int, low: int, high: int, now: datetime
+def _apply_behavior(
+    past: History, up: Object, down: Object, current: int, wanted: int, low: int, high: int, now: datetime
 ) -> tuple[int, tuple[str, str]]:
     longest = max((policy["periodSeconds"] for rules in (up, down) for policy in rules["policies"]), default=0)
     past.changes = [change for change in past.changes if change.at > now - timedelta(seconds=longest)]
     if wanted > current:
-        limit = max(current, _limit(past.changes, up, current, now, 1))
+        limit = max(current, _policy_limit(past.changes, up, current, now, 1))
         if wanted > min(high, limit):
             return min(high, limit), _too_fast("increasing", "ScaleUpLimit") if high > limit else _too_many()
     elif wanted < current:
-        limit = min(current, _limit(past.changes, down, current, now, -1))
+        limit = min(current, _policy_limit(past.changes, down, current, now, -1))
         if wanted < max(low, limit):
             return max(low, limit), _too_fast("decreasing", "ScaleDownLimit") if low < limit else _too_few()
-    return wanted, _RANGE
+    return wanted, _WITHIN_RANGE
 
 
-def _limit(changes: Sequence[Change], rules: Object, current: int, now: datetime, way: int) -> int:
+def _policy_limit(changes: Sequence[ScaleEvent], rules: Object, current: int, now: datetime, way: int) -> int:
     """The limit that the policies set. way: 1 up, -1 down."""
     if rules["selectPolicy"] == "Disabled":
         return current

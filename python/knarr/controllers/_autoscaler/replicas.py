@@ -22,11 +22,13 @@ from knarr.kits.text.timestamps import time_or_none
 from knarr.pods import pod_total
 from knarr.values import duration_seconds
 
-_STARTING: Final = timedelta(minutes=5)  # during this time after its start, a pod's CPU counts only while it is ready
-_FIRST_READY: Final = timedelta(seconds=30)  # a pod that has not been ready since then counts as never ready
+_CPU_INITIALIZATION: Final = timedelta(
+    minutes=5
+)  # during this time after its start, a pod's CPU counts only while it is ready
+_READINESS_DELAY: Final = timedelta(seconds=30)  # a pod that has not been ready since then counts as never ready
 
 
-class Unmeasured(Exception):
+class MetricsError(Exception):
     """There are no usable metrics. The message is Kubernetes'."""
 
 
@@ -58,7 +60,7 @@ class Tolerance:
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class MetricTarget:
     """The target usage of a resource."""
 
     resource: str
@@ -76,11 +78,11 @@ def usages(metrics: Iterable[Object], resource: str, container: str) -> dict[str
         at = time_or_none(one.get("timestamp"))
         if amounts and None not in amounts and at is not None:
             total = sum(Quantity(amount).milli for amount in amounts if amount is not None)
-            found[one["metadata"]["name"]] = Usage(total, at, _duration(one.get("window", "")))
+            found[one["metadata"]["name"]] = Usage(total, at, _parse_duration(one.get("window", "")))
     return found
 
 
-def _duration(text: str) -> timedelta:
+def _parse_duration(text: str) -> timedelta:
     """Go's format: `1m0s`, `500ms`. 0 for anything else."""
     try:
         return timedelta(seconds=duration_seconds(text))
@@ -91,17 +93,17 @@ def _duration(text: str) -> timedelta:
 def decide(
     pods: Sequence[Object],
     given: Mapping[str, Usage],
-    wanted: Wanted,
+    wanted: MetricTarget,
     current: int,
     tolerance: Tolerance,
     now: datetime,
 ) -> Decision:
     """Calculate the replicas from the target's pods and their usage (`given`). Raises MetricsError."""
     if not pods:
-        raise Unmeasured("no pods returned by selector while calculating replica count")
-    ready, starting, missing, counted = _grouped(pods, given, wanted.resource, now)
+        raise MetricsError("no pods returned by selector while calculating replica count")
+    ready, starting, missing, counted = _group_pods(pods, given, wanted.resource, now)
     if not counted:
-        raise Unmeasured("did not receive metrics for targeted pods (pods might be unready)")
+        raise MetricsError("did not receive metrics for targeted pods (pods might be unready)")
     requests = {} if wanted.percent is None else requests_of(pods, wanted.resource, wanted.container)
     ratio, average, percent = _ratio(counted, requests, wanted)
 
@@ -112,7 +114,7 @@ def decide(
     if not damped and not missing:
         return answer(current if tolerance.covers(ratio) else math.ceil(ratio * ready))
     if ratio < 1.0:
-        counted |= {name: _full(requests, name, wanted) for name in missing}
+        counted |= {name: _assumed_usage(requests, name, wanted) for name in missing}
     elif ratio > 1.0:
         counted |= dict.fromkeys(missing, 0)
     if damped:
@@ -125,7 +127,7 @@ def decide(
     return answer(current if turned else replicas)
 
 
-def _grouped(
+def _group_pods(
     pods: Sequence[Object], given: Mapping[str, Usage], resource: str, now: datetime
 ) -> tuple[int, list[str], list[str], dict[str, int]]:
     """The number of pods that count, those that are starting, those without metrics, and the usage of those that
@@ -141,7 +143,7 @@ def _grouped(
             counted.pop(name, None)
         elif name not in given:
             missing.append(name)
-        elif resource == "cpu" and _starts(pod["status"], given[name], now):
+        elif resource == "cpu" and _is_starting(pod["status"], given[name], now):
             starting.append(name)
             counted.pop(name, None)
         else:
@@ -149,27 +151,27 @@ def _grouped(
     return ready, starting, missing, counted
 
 
-def _starts(status: Object, usage: Usage, now: datetime) -> bool:
+def _is_starting(status: Object, usage: Usage, now: datetime) -> bool:
     """Whether a pod's CPU sample is from its startup period."""
     found, started = condition(status.get("conditions"), "Ready"), time_or_none(status.get("startTime"))
     since = time_or_none(found.get("lastTransitionTime")) if found else None
     if found is None or started is None or since is None:
         return True
     unready = found["status"] == "False"
-    if now - started < _STARTING:
+    if now - started < _CPU_INITIALIZATION:
         return unready or usage.at - since < usage.window
-    return unready and since - started < _FIRST_READY
+    return unready and since - started < _READINESS_DELAY
 
 
 def requests_of(pods: Sequence[Object], resource: str, container: str) -> dict[str, int]:
-    """The request of each pod, in thousandths. Raises Unmeasured if one of its containers has no request."""
+    """The request of each pod, in thousandths. Raises MetricsError if one of its containers has no request."""
     found: dict[str, int] = {}
     for pod in pods:
         name, spec = pod["metadata"]["name"], pod["spec"]
         if not container and (spec.get("resources") or {}).get("requests"):
             total = pod_total(spec, "requests")
             if resource not in total:
-                raise Unmeasured(f"missing pod-level request for {resource} in Pod {name}")
+                raise MetricsError(f"missing pod-level request for {resource} in Pod {name}")
             found[name] = total[resource] * (1 if resource == "cpu" else 1000)
             continue
         sidecars = [each for each in spec.get("initContainers") or () if each.get("restartPolicy") == "Always"]
@@ -179,19 +181,21 @@ def requests_of(pods: Sequence[Object], resource: str, container: str) -> dict[s
                 continue
             amount = ((each.get("resources") or {}).get("requests") or {}).get(resource)
             if amount is None:
-                raise Unmeasured(f"missing request for {resource} in container {each['name']} of Pod {name}")
+                raise MetricsError(f"missing request for {resource} in container {each['name']} of Pod {name}")
             found[name] += Quantity(amount).milli
     return found
 
 
-def _full(requests: Mapping[str, int], name: str, wanted: Wanted) -> int:
+def _assumed_usage(requests: Mapping[str, int], name: str, wanted: MetricTarget) -> int:
     """The assumed usage of a pod without metrics when scaling down."""
     if wanted.percent is None:
         return wanted.average
     return requests[name] * max(100, wanted.percent) // 100
 
 
-def _ratio(counted: Mapping[str, int], requests: Mapping[str, int], wanted: Wanted) -> tuple[float, int, int | None]:
+def _ratio(
+    counted: Mapping[str, int], requests: Mapping[str, int], wanted: MetricTarget
+) -> tuple[float, int, int | None]:
     """Usage divided by the target, the average of a pod, and the percentage of the requests."""
     if wanted.percent is None:
         average = sum(counted.values()) // len(counted)
@@ -199,6 +203,6 @@ def _ratio(counted: Mapping[str, int], requests: Mapping[str, int], wanted: Want
     known = [name for name in counted if name in requests]
     used, requested = sum(counted[name] for name in known), sum(requests[name] for name in known)
     if not requested:
-        raise Unmeasured("no metrics returned matched known pods")
+        raise MetricsError("no metrics returned matched known pods")
     percent = used * 100 // requested
     return percent / wanted.percent, used // len(known), percent

@@ -45,7 +45,7 @@ _SUBJECT_ATTRIBUTES: Final = (
     NameOID.COMMON_NAME,
     NameOID.SERIAL_NUMBER,
 )
-_UNREADABLE: Final = (
+_PARSE_ERRORS: Final = (
     ValueError,
     UnsupportedAlgorithm,
     x509.DuplicateExtension,
@@ -60,7 +60,7 @@ class Rejected(Exception):
 
 def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
     """The certificate (PEM) for a CertificateSigningRequest. Raises Rejected, or ValueError if the CA is unusable."""
-    (subject, names, public_key), usages = _validated(spec), spec["usages"]
+    (subject, names, public_key), usages = _parse_request(spec), spec["usages"]
     key = load_pem_private_key(key_pem.encode(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise ValueError("the CA's key is not an ECDSA key")
@@ -89,16 +89,16 @@ def issue(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> byte
 
 def common_name(spec: Object) -> str:
     """The user name in a request. Raises Rejected if its signer would not sign it."""
-    return "".join(_values(_validated(spec)[0], NameOID.COMMON_NAME))
+    return "".join(_values(_parse_request(spec)[0], NameOID.COMMON_NAME))
 
 
-def _validated(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], CertificatePublicKeyTypes]:
+def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], CertificatePublicKeyTypes]:
     try:
         request = load_single_request(base64.b64decode(spec["request"]))
         subject, names, public_key = _subject(request), _alternative_names(request), request.public_key()
         if not request.is_signature_valid:
             raise Rejected("unable to verify certificate request signature")
-    except _UNREADABLE as error:
+    except _PARSE_ERRORS as error:
         raise Rejected(f"unable to parse certificate request: {error}") from None
     if spec["signerName"] == CLIENT:
         _validate_client(subject, spec["usages"])
@@ -179,5 +179,5 @@ def expiry(certificate: str) -> datetime | None:
     """When the first certificate of a request's status expires; None if it cannot be read."""
     try:
         return x509.load_pem_x509_certificate(base64.b64decode(certificate)).not_valid_after_utc
-    except _UNREADABLE:
+    except _PARSE_ERRORS:
         return None

@@ -16,8 +16,8 @@ from knarr._core import CronSchedule
 
 _HOUR: Final = 3600
 _DAY: Final = 86_400
-_YEARS: Final = 5  # a schedule with no run in this period never runs, such as February 30
-_MANY: Final = 100
+_SEARCH_YEARS: Final = 5  # a schedule with no run in this period never runs, such as February 30
+_MISSED_TIMES_MAX: Final = 100
 
 
 class Clock:
@@ -28,7 +28,7 @@ class Clock:
         name."""
         self.zone = ZoneInfo(zone) if zone is not None else None
 
-    def shows(self, instant: int) -> datetime:
+    def local_time(self, instant: int) -> datetime:
         """The local time, without a zone."""
         if self.zone is not None:
             return datetime.fromtimestamp(instant, self.zone).replace(tzinfo=None)
@@ -41,7 +41,7 @@ class Clock:
         early, late = midnight - 15 * _HOUR, midnight + 15 * _HOUR
         while late - early > 1:
             middle = (early + late) // 2
-            early, late = (early, middle) if self.shows(middle).date() >= day else (middle, late)
+            early, late = (early, middle) if self.local_time(middle).date() >= day else (middle, late)
         return late
 
 
@@ -57,15 +57,15 @@ class Schedule:
         if times.every:
             return instant + times.every
         instant += 1
-        last = self.clock.shows(instant).year + _YEARS
+        last = self.clock.local_time(instant).year + _SEARCH_YEARS
         while True:
-            shown = self.clock.shows(instant)
+            shown = self.clock.local_time(instant)
             if shown.year > last:
                 return None
             if not times.months >> shown.month & 1:
                 following = shown.replace(day=1) + timedelta(days=32)
                 instant = self.clock.begin(following.date().replace(day=1))
-            elif not self._on(shown.date()):
+            elif not self._runs_on(shown.date()):
                 instant = self.clock.begin(shown.date() + timedelta(days=1))
             elif not times.hours >> shown.hour & 1:
                 instant += _HOUR - shown.minute * 60 - shown.second
@@ -93,28 +93,28 @@ class Schedule:
                 end = middle
         return found
 
-    def _on(self, day: date) -> bool:
+    def _runs_on(self, day: date) -> bool:
         in_month = self._times.days >> day.day & 1
         in_week = self._times.weekdays >> day.isoweekday() % 7 & 1
         return bool(in_month and in_week) if self._times.both_days else bool(in_month or in_week)
 
 
-class Due(NamedTuple):
+class DueRun(NamedTuple):
     """The run that is due."""
 
     latest: int | None  # the most recent scheduled time, if there is one
     many: bool = False  # more than 100 runs were missed
 
 
-def due(schedule: Schedule, since: int, now: int) -> Due:
+def due(schedule: Schedule, since: int, now: int) -> DueRun:
     """Raises ValueError for a schedule that never runs."""
     first = schedule.after(since)
     second = schedule.after(first) if first is not None else None
     if first is None or second is None:
         raise ValueError("time difference between two schedules is less than 1 second")
     if now < first:
-        return Due(None)
+        return DueRun(None)
     if now < second:
-        return Due(first)
+        return DueRun(first)
     distance = second - first
-    return Due(schedule.latest(first, now, distance), (now - first) // distance + 1 > _MANY)
+    return DueRun(schedule.latest(first, now, distance), (now - first) // distance + 1 > _MISSED_TIMES_MAX)

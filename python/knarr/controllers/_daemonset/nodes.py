@@ -95,7 +95,7 @@ class Pod(NamedTuple):
         return available_in(self.ready, self.ready_since, found.min_ready, now)
 
 
-class Choice:
+class NodeFilter:
     """Selects the nodes of a DaemonSet."""
 
     def __init__(self, found: DaemonSet) -> None:
@@ -111,7 +111,7 @@ class Choice:
         return False, placement.tolerates(node.taints, "NoExecute")
 
 
-def make(found: DaemonSet, digest: str, node: str) -> Object:
+def new_pod(found: DaemonSet, digest: str, node: str) -> Object:
     """The pod for a node. digest: the hash of the template, which identifies its pods."""
     pod = pod_of(found.template, controller_reference(DAEMON_SETS, found.name, found.uid))
     labels = {**(pod["metadata"].get("labels") or {}), REVISION: digest}

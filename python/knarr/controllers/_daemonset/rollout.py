@@ -6,15 +6,16 @@ Source: kubernetes `pkg/controller/daemon/update.go`.
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, TypeAlias
+from typing import TypeAlias
 
 from knarr.controllers._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
 
-#: The new pod of a node and its old one; None: there are several of a sort, and the surplus goes first.
+from .._pods import resolve_percentage
+
+#: A node's new pod and its old one. None if it has several of either, because the surplus is deleted first.
 Pair: TypeAlias = tuple[Pod | None, Pod | None] | None
 
 
@@ -26,16 +27,9 @@ class Step:
     create: list[str] = field(default_factory=list)
 
 
-def scaled(value: Any, total: int) -> int:
-    """An IntOrString, applied to a total and rounded up."""
-    if isinstance(value, str):
-        return math.ceil(int(value.removesuffix("%")) * total / 100)
-    return int(value or 0)
-
-
-def surges(found: DaemonSet) -> bool:
+def allows_surge(found: DaemonSet) -> bool:
     """Whether a node may temporarily have two pods."""
-    return scaled((found.rolling or {}).get("maxSurge"), 1) > 0
+    return resolve_percentage((found.rolling or {}).get("maxSurge"), 1) > 0
 
 
 def is_new(found: DaemonSet, pod: Pod, digest: str) -> bool:
@@ -70,7 +64,9 @@ def replace(
     """The next step. on_nodes: the pods of each node; wanted: the nodes that should have one. Nodes with
     fewer refusals go first."""
     bounds = found.rolling or {}
-    unavailable, surge = (scaled(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge"))
+    unavailable, surge = (
+        resolve_percentage(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge")
+    )
     nodes = sorted(wanted | on_nodes.keys(), key=lambda node: (refusals.get(node, 0), node))
     pairs = {node: _pair(found, on_nodes.get(node, []), digest) for node in nodes}
 
@@ -78,11 +74,11 @@ def replace(
         return pod is not None and pod.wait(found, now) == 0.0
 
     if surge:
-        return _surge(pairs, wanted, surge, available)
-    return _swap(pairs, unavailable or min(1, len(wanted)), available)
+        return _create_first(pairs, wanted, surge, available)
+    return _delete_first(pairs, unavailable or min(1, len(wanted)), available)
 
 
-def _swap(pairs: Mapping[str, Pair], most: int, available: Callable[[Pod | None], bool]) -> Step:
+def _delete_first(pairs: Mapping[str, Pair], most: int, available: Callable[[Pod | None], bool]) -> Step:
     """Delete old pods: first all that do not work, then others as long as at most `most` nodes lack an available
     pod."""
     missing = 0
@@ -100,7 +96,9 @@ def _swap(pairs: Mapping[str, Pair], most: int, available: Callable[[Pod | None]
     return Step(delete=useless + candidates[: max(0, most - missing)])
 
 
-def _surge(pairs: Mapping[str, Pair], wanted: set[str], most: int, available: Callable[[Pod | None], bool]) -> Step:
+def _create_first(
+    pairs: Mapping[str, Pair], wanted: set[str], most: int, available: Callable[[Pod | None], bool]
+) -> Step:
     """Create new pods next to old ones, on at most `most` nodes at once, and delete the old ones when the new ones are
     available. Nodes that should not have a pod any more lose theirs when enough others are available."""
     step = Step()

@@ -10,7 +10,7 @@ from datetime import datetime
 from functools import lru_cache
 from typing import Annotated, Any, Final, NamedTuple
 
-from knarr.controllers._annotations import number
+from knarr.controllers._annotations import parse_number
 from knarr.controllers._deployment.template import equivalent, template_key
 from knarr.kits.text.timestamps import time_or_none
 
@@ -83,9 +83,9 @@ class ReplicaSet(NamedTuple):
     def annotation(self, name: str) -> str:
         return (self.annotations or {}).get(name, "")
 
-    def recorded(self, name: str) -> int | None:
+    def annotated_size(self, name: str) -> int | None:
         """The size in the annotation DESIRED or MAXIMUM; None if it is missing or no valid size."""
-        size = number(self.annotation(name), -1)
+        size = parse_number(self.annotation(name), -1)
         return size if 0 <= size <= _INT32_MAX else None
 
     @property
@@ -131,7 +131,10 @@ def bounds(deployment: Deployment) -> tuple[int, int]:
 
 @lru_cache(maxsize=256)  # cached, because each reconcile uses it several times
 def _bounds(surge: int | str | None, unavailable: int | str | None, replicas: int) -> tuple[int, int]:
-    most, least = _scaled(surge, replicas, math.ceil), _scaled(unavailable, replicas, math.floor)
+    most, least = (
+        _resolve_percentage(surge, replicas, math.ceil),
+        _resolve_percentage(unavailable, replicas, math.floor),
+    )
     return most, least or (0 if most else 1)
 
 
@@ -142,10 +145,10 @@ def max_unavailable(deployment: Deployment) -> int:
     return min(bounds(deployment)[1], deployment.replicas)
 
 
-def _scaled(value: Any, total: int, rounded: Any) -> int:
+def _resolve_percentage(value: Any, total: int, rounded: Any) -> int:
     """An IntOrString, applied to a total; a text that is not a percentage counts as 0."""
     if isinstance(value, str):
-        return int(rounded(number(value[:-1]) * total / 100)) if value.endswith("%") else 0
+        return int(rounded(parse_number(value[:-1]) * total / 100)) if value.endswith("%") else 0
     return int(value or 0)
 
 
@@ -172,7 +175,7 @@ def annotations_for(
         if key not in _NOT_COPIED and current.get(key) != value:
             change[key] = value
     old = current.get(REVISION, "")
-    if number(old) < revision:
+    if parse_number(old) < revision:
         change[REVISION] = str(revision)
         if exists and old:
             history = [entry for entry in current.get(HISTORY, "").split(",") if entry]
@@ -181,7 +184,7 @@ def annotations_for(
     return change
 
 
-def sizes(deployment: Deployment) -> dict[str, str]:
+def size_annotations(deployment: Deployment) -> dict[str, str]:
     """Annotations with the size at the time of the rollout, to detect a later resize."""
     surge, _ = bounds(deployment)
     return {DESIRED: str(deployment.replicas), MAXIMUM: str(deployment.replicas + surge)}
@@ -224,18 +227,18 @@ def resize(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]
         return {} if only is None or only.replicas == deployment.replicas else {only.uid: deployment.replicas}
     if any(row.uncertain for row in active):
         return None
-    if new is not None and _saturated(deployment, new):
+    if new is not None and _is_saturated(deployment, new):
         return {row.uid: 0 for row in old if row.replicas > 0}
     if not deployment.rolling:
         return {}
-    return _keep_available(deployment, by_age(active), _shares(deployment, by_age(active)))
+    return _keep_available(deployment, by_age(active), _proportional_sizes(deployment, by_age(active)))
 
 
-def _saturated(deployment: Deployment, new: ReplicaSet) -> bool:
-    return new.replicas == new.recorded(DESIRED) == new.available == deployment.replicas
+def _is_saturated(deployment: Deployment, new: ReplicaSet) -> bool:
+    return new.replicas == new.annotated_size(DESIRED) == new.available == deployment.replicas
 
 
-def _shares(deployment: Deployment, active: list[ReplicaSet]) -> dict[str, int]:
+def _proportional_sizes(deployment: Deployment, active: list[ReplicaSet]) -> dict[str, int]:
     """Sizes that keep the proportions of the sets. active: oldest first."""
     allowed = deployment.replicas + bounds(deployment)[0] if deployment.replicas > 0 else 0
     left = allowed - sum(row.replicas for row in active)
@@ -256,7 +259,7 @@ def _scaled_size(deployment: Deployment, row: ReplicaSet, allowed: int) -> int:
     """The size at which a set has the same part of `allowed` as it had of the earlier total."""
     if not allowed:
         return 0
-    before = row.recorded(MAXIMUM) or int((deployment.status or {}).get("replicas") or 0)
+    before = row.annotated_size(MAXIMUM) or int((deployment.status or {}).get("replicas") or 0)
     # Go's math.Round, which rounds halves away from zero.
     return math.floor(row.replicas * allowed / before + 0.5) if before else row.replicas
 
@@ -285,7 +288,7 @@ def removable(deployment: Deployment, old: list[ReplicaSet]) -> list[ReplicaSet]
     if limit is None or limit >= _INT32_MAX:
         return []
     kept = [row for row in old if row.deleted is None]
-    surplus = sorted(by_age(kept), key=lambda row: number(row.annotation(REVISION)))
+    surplus = sorted(by_age(kept), key=lambda row: parse_number(row.annotation(REVISION)))
     return [row for row in surplus[: max(0, len(kept) - int(limit))] if row.empty]
 
 

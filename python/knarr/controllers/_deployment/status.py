@@ -13,8 +13,8 @@ from knarr.controllers._deployment.rollout import Deployment, ReplicaSet, by_age
 from knarr.controllers.runtime.objects import condition, condition_set
 from knarr.kits.text.timestamps import format_time, time_or_none
 
-_DONE: Final = "NewReplicaSetAvailable"
-_LATE: Final = "ProgressDeadlineExceeded"
+_REASON_COMPLETE: Final = "NewReplicaSetAvailable"
+_REASON_TIMED_OUT: Final = "ProgressDeadlineExceeded"
 
 
 def new_condition(kind: str, status: str, reason: str, message: str, now: datetime) -> Object:
@@ -50,7 +50,7 @@ def calculate(
     return status
 
 
-def complete(deployment: Deployment, status: Object) -> bool:
+def is_complete(deployment: Deployment, status: Object) -> bool:
     """All pods are new and available, and the current spec was processed."""
     wanted = deployment.replicas
     return bool(
@@ -61,7 +61,7 @@ def complete(deployment: Deployment, status: Object) -> bool:
     )
 
 
-def _progressing(deployment: Deployment, status: Object) -> bool:
+def _is_progressing(deployment: Deployment, status: Object) -> bool:
     before = deployment.status or {}
 
     def was(field: str) -> int:
@@ -86,19 +86,23 @@ def rollout_conditions(
     current = condition(conditions, "Progressing")
     if deadline is None:
         conditions = [c for c in conditions if c.get("type") != "Progressing"]
-    finished = status["replicas"] == status["updatedReplicas"] and current and current.get("reason") == _DONE
+    finished = status["replicas"] == status["updatedReplicas"] and current and current.get("reason") == _REASON_COMPLETE
     if deadline is not None and not finished:
         subject = f'ReplicaSet "{new}"' if new else f'Deployment "{deployment.name}"'
-        if complete(deployment, status):
-            done = new_condition("Progressing", "True", _DONE, f"{subject} has successfully progressed.", now)
+        if is_complete(deployment, status):
+            done = new_condition(
+                "Progressing", "True", _REASON_COMPLETE, f"{subject} has successfully progressed.", now
+            )
             conditions = condition_set(conditions, done)
-        elif _progressing(deployment, status):
+        elif _is_progressing(deployment, status):
             moving = new_condition("Progressing", "True", "ReplicaSetUpdated", f"{subject} is progressing.", now)
             if current and current.get("status") == "True":
                 moving["lastTransitionTime"] = current.get("lastTransitionTime")
             conditions = [c for c in conditions if c.get("type") != "Progressing"] + [moving]
         elif timed_out(deployment, current, now):
-            late = new_condition("Progressing", "False", _LATE, f"{subject} has timed out progressing.", now)
+            late = new_condition(
+                "Progressing", "False", _REASON_TIMED_OUT, f"{subject} has timed out progressing.", now
+            )
             conditions = condition_set(conditions, late)
     if failure := _replica_failure(new, sets, now):
         conditions = condition_set(conditions, failure)
@@ -106,7 +110,12 @@ def rollout_conditions(
         conditions = [c for c in conditions if c.get("type") != "ReplicaFailure"]
     status["conditions"] = conditions
     current = condition(conditions, "Progressing")
-    if deadline is None or current is None or current.get("reason") in (_DONE, _LATE) or complete(deployment, status):
+    if (
+        deadline is None
+        or current is None
+        or current.get("reason") in (_REASON_COMPLETE, _REASON_TIMED_OUT)
+        or is_complete(deployment, status)
+    ):
         return None
     return seconds_left(current.get("lastUpdateTime"), deadline, now) + 1
 
@@ -122,9 +131,12 @@ def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object 
 
 
 def timed_out(deployment: Deployment, current: Object | None, now: datetime) -> bool:
-    if current is None or deployment.deadline is None or current.get("reason") == _DONE:
+    if current is None or deployment.deadline is None or current.get("reason") == _REASON_COMPLETE:
         return False
-    return current.get("reason") == _LATE or seconds_left(current.get("lastUpdateTime"), deployment.deadline, now) <= 0
+    return (
+        current.get("reason") == _REASON_TIMED_OUT
+        or seconds_left(current.get("lastUpdateTime"), deployment.deadline, now) <= 0
+    )
 
 
 def pause_conditions(deployment: Deployment, conditions: list[Object], now: datetime) -> list[Object]:
@@ -133,7 +145,7 @@ def pause_conditions(deployment: Deployment, conditions: list[Object], now: date
     if deployment.deadline is None:
         return conditions
     current = condition(conditions, "Progressing")
-    if current and current.get("reason") == _LATE:
+    if current and current.get("reason") == _REASON_TIMED_OUT:
         return conditions
     noted = bool(current and current.get("reason") == "DeploymentPaused")
     paused = bool((deployment.spec or {}).get("paused"))

@@ -14,9 +14,10 @@ from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DEPLOYMENTS, REPLICA_SETS, REPLICATION_CONTROLLERS, STATEFUL_SETS
 from knarr.controllers._discovery import find_resource, has_scale
 from knarr.controllers.runtime.declare import Question, Views, Watch
+from knarr.kits.objects import find_controller
 
 
-class Scaled(NamedTuple):
+class Workload(NamedTuple):
     """An object that creates a requested number of pods."""
 
     namespace: str
@@ -28,16 +29,16 @@ class Scaled(NamedTuple):
 
 
 # One class for each kind, because views are found by class.
-class Deployment(Scaled): ...
+class Deployment(Workload): ...
 
 
-class ReplicaSet(Scaled): ...
+class ReplicaSet(Workload): ...
 
 
-class ReplicationController(Scaled): ...
+class ReplicationController(Workload): ...
 
 
-class StatefulSet(Scaled): ...
+class StatefulSet(Workload): ...
 
 
 WATCHES: Final = (
@@ -51,7 +52,7 @@ _WATCHED: Final = {(watch.resource.group, watch.resource.kind): watch for watch 
 _WATCHED.update({("extensions", kind): _WATCHED["apps", kind] for kind in ("Deployment", "ReplicaSet")})
 
 
-class Unknown(Exception):
+class UnknownScale(Exception):
     """The expected number of pods cannot be determined."""
 
 
@@ -68,7 +69,7 @@ class _Lookup(NamedTuple):
 
     owner: Object
     pod: str  # one of its pods
-    below: Scaled | None = None  # the ReplicaSet that counts if it is gone
+    below: Workload | None = None  # the ReplicaSet that counts if it is gone
 
 
 def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> Total:
@@ -76,7 +77,7 @@ def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] |
     owners: dict[str, tuple[Object, str]] = {}
     unmanaged = False
     for pod, references in pods:
-        if (owner := _controller(references)) is None:
+        if (owner := find_controller(references)) is None:
             unmanaged = True
         else:
             owners.setdefault(owner["uid"], (owner, pod))
@@ -90,34 +91,34 @@ def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] |
             lookups.append(_Lookup(owner, pod, below))
         else:
             scales[row.uid] = _replicas(row)
-    scales |= _from_server(views, namespace, lookups)
+    scales |= _fetch_scales(views, namespace, lookups)
     return Total(sum(scales.values()), unmanaged, bool(lookups))
 
 
-def _from_server(views: Views, namespace: str, lookups: list[_Lookup]) -> dict[str, int]:
+def _fetch_scales(views: Views, namespace: str, lookups: list[_Lookup]) -> dict[str, int]:
     """Replicas by uid. All scales are requested at once, because each round of requests repeats the reconcile."""
-    paths = (_scalable(views, one.owner).path(namespace, one.owner["name"], "scale") for one in lookups)
+    paths = (_scalable_resource(views, one.owner).path(namespace, one.owner["name"], "scale") for one in lookups)
     scales: dict[str, int] = {}
     for (owner, pod, below), scale in zip(lookups, views.ask(*map(Question, paths)), strict=True):
         if isinstance(scale, ApiError) and not isinstance(scale, NotFound):
-            raise Unknown(scale.message)
+            raise UnknownScale(scale.message)
         if not isinstance(scale, ApiError) and scale.get("metadata", {}).get("uid") == owner["uid"]:
             scales[owner["uid"]] = scale.get("spec", {}).get("replicas", 0)
         elif below is not None:
             scales[below.uid] = _replicas(below)
         else:
-            raise Unknown(f'found no controllers for pod "{pod}"')
+            raise UnknownScale(f'found no controllers for pod "{pod}"')
     return scales
 
 
-def _scalable(views: Views, owner: Object) -> Resource:
+def _scalable_resource(views: Views, owner: Object) -> Resource:
     if (watch := _watch(owner)) is not None:
         return watch.resource
     resource = find_resource(views, owner)
     if resource is None:
-        raise Unknown(f'no matches for kind "{owner["kind"]}" in version "{owner["apiVersion"]}"')
+        raise UnknownScale(f'no matches for kind "{owner["kind"]}" in version "{owner["apiVersion"]}"')
     if not has_scale(views, resource):
-        raise Unknown(f"{resource.group_resource} does not implement the scale subresource")
+        raise UnknownScale(f"{resource.group_resource} does not implement the scale subresource")
     return resource
 
 
@@ -125,21 +126,17 @@ def _watch(owner: Object) -> Watch | None:
     return _WATCHED.get((owner["apiVersion"].rpartition("/")[0], owner["kind"]))
 
 
-def _row(views: Views, namespace: str, owner: Object) -> Scaled | None:
+def _row(views: Views, namespace: str, owner: Object) -> Workload | None:
     watch = _watch(owner)
-    row: Scaled | None = views[watch.row].get(namespace, owner["name"]) if watch else None
+    row: Workload | None = views[watch.row].get(namespace, owner["name"]) if watch else None
     return row if row is not None and row.uid == owner["uid"] else None
 
 
-def _deployment_of(row: Scaled, reference: Object) -> Object | None:
+def _deployment_of(row: Workload, reference: Object) -> Object | None:
     """A Deployment sets the number of pods for all its ReplicaSets together."""
-    above = _controller(row.owners) if reference["kind"] == "ReplicaSet" else None
+    above = find_controller(row.owners) if reference["kind"] == "ReplicaSet" else None
     return above if above is not None and above["kind"] == "Deployment" and _watch(above) else None
 
 
-def _controller(owners: list[Object] | None) -> Object | None:
-    return next((owner for owner in owners or () if owner.get("controller")), None)
-
-
-def _replicas(row: Scaled) -> int:
+def _replicas(row: Workload) -> int:
     return 1 if row.replicas is None else row.replicas

@@ -10,16 +10,16 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Final
 
-from knarr.controllers._job.pods import Detail, Outcome, Pod
+from knarr.controllers._job.pods import Outcome, Pod, PodDetail
 from knarr.kits.text.timestamps import time_or_none
 
-_FIRST: Final = timedelta(seconds=10)
-_MAX: Final = timedelta(minutes=10)
+_DELAY_MIN: Final = timedelta(seconds=10)
+_DELAY_MAX: Final = timedelta(minutes=10)
 _GRACE_SECONDS_MAX: Final = 2**31  # the API accepts more than a datetime can hold
 _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
 
-def ended_at(pod: Detail, outcome: Outcome) -> datetime:
+def ended_at(pod: PodDetail, outcome: Outcome) -> datetime:
     """When its last container ended, sidecars included. If nobody saw all of them end, the time when it was last ready
     or was deleted."""
     states = [each.get("state") or {} for each in (*(outcome.containers or ()), *(outcome.init_containers or ()))]
@@ -33,16 +33,16 @@ def ended_at(pod: Detail, outcome: Outcome) -> datetime:
     return unready or deleted or time_or_none(pod.created) or _NEVER
 
 
-def wait(failures: int, last: datetime, now: datetime) -> float:
+def remaining_delay(failures: int, last: datetime, now: datetime) -> float:
     """Seconds until the next pod may be created."""
     if not failures:
         return 0.0
-    pause: timedelta = min(_FIRST * 2 ** min(failures - 1, 10), _MAX)
+    pause: timedelta = min(_DELAY_MIN * 2 ** min(failures - 1, 10), _DELAY_MAX)
     return max(0.0, (last + pause - now).total_seconds())
 
 
 @dataclass(slots=True)
-class Streak:
+class FailureStreak:
     """The failures of a Job since its last success. They are kept in memory, because an evicted or deleted pod
     disappears as soon as it is counted. seen: the ended pods that still had their finalizer at the last update; None
     before the first one."""
@@ -71,4 +71,4 @@ class Streak:
 
     def wait(self, now: datetime) -> float:
         """Seconds until the next pod may be created."""
-        return wait(self.failures, self.last, now)
+        return remaining_delay(self.failures, self.last, now)

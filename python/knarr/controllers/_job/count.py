@@ -23,19 +23,19 @@ from knarr.client.protocol import Object
 from knarr.client.resources import JOBS, PODS
 from knarr.controllers._job import backoff, indexes, policy
 from knarr.controllers._job.indexes import Intervals
-from knarr.controllers._job.pods import TRACKING, Detail, Job, Outcome, Pod, failures
+from knarr.controllers._job.pods import TRACKING, Job, Outcome, Pod, PodDetail, failures
 from knarr.controllers.runtime.declare import Lens
 from knarr.controllers.runtime.plan import Event, Write, reference
 from knarr.kits.text.timestamps import format_time
 
 # How many pods one plan counts; meanwhile their uids are in the status. For a large Job it is more, so that the number
 # of reconciles stays small: 5,000 of 100,000, which takes 200 kB.
-_AT_ONCE: Final = 500
+_BATCH_SIZE: Final = 500
 _ROUNDS: Final = 20
 
 
 @dataclass(frozen=True, slots=True)
-class Ending:
+class FinishCondition:
     """Why a Job ends. The interim condition is set at once, and the final one when no pod is left."""
 
     succeeded: bool
@@ -43,7 +43,7 @@ class Ending:
     message: str
 
     @property
-    def told(self) -> str:
+    def interim(self) -> str:
         return "SuccessCriteriaMet" if self.succeeded else "FailureTarget"
 
     @property
@@ -52,7 +52,7 @@ class Ending:
 
 
 @dataclass(frozen=True, slots=True)
-class Numbers:
+class PodCounts:
     """The counts of pods in a status."""
 
     active: int
@@ -61,12 +61,12 @@ class Numbers:
 
 
 @dataclass
-class Count:
+class JobState:
     """A Job with its pods, as one reconcile sees them."""
 
     job: Job
     pods: list[Pod]
-    details: Lens[Detail]
+    details: Lens[PodDetail]
     outcomes: Lens[Outcome]
     now: datetime
     _verdicts: dict[str, policy.Verdict] = field(default_factory=dict)
@@ -78,7 +78,9 @@ class Count:
         self.completions: int | None = self.spec.get("completions")
         self.index_limit: int | None = self.spec.get("backoffLimitPerIndex")
         #: A pod that is being deleted is not replaced, nor counted, before it has ended.
-        self.waits = self.spec.get("podReplacementPolicy") == "Failed" or bool(self.spec.get("podFailurePolicy"))
+        self.waits_for_consumer = self.spec.get("podReplacementPolicy") == "Failed" or bool(
+            self.spec.get("podFailurePolicy")
+        )
         uncounted = self.status.get("uncountedTerminatedPods") or {}
         self.uncounted_successes: list[str] = uncounted.get("succeeded") or []
         self.uncounted_failures: list[str] = uncounted.get("failed") or []
@@ -86,7 +88,7 @@ class Count:
         self.uncounted = {*self.uncounted_successes, *self.uncounted_failures}
         self.active = [pod for pod in self.pods if pod.active]
 
-    def detail(self, pod: Pod) -> Detail:
+    def detail(self, pod: Pod) -> PodDetail:
         """The pod's detail row. It always exists, because all views of pods show the same state."""
         found = self.details.get(pod.namespace, pod.name)
         assert found is not None
@@ -105,7 +107,7 @@ class Count:
 
     def failed(self, pod: Pod) -> bool:
         """Whether the pod counts as failed. A deleted pod may never reach the phase Failed."""
-        return pod.phase == "Failed" or (not self.waits and pod.terminating)
+        return pod.phase == "Failed" or (not self.waits_for_consumer and pod.terminating)
 
     def has_outcome(self, pod: Pod) -> bool:
         return (pod.phase == "Succeeded" or self.failed(pod)) and self.valid(pod)
@@ -114,7 +116,7 @@ class Count:
         known = self._verdicts.get(pod.uid)
         if known is None:
             rules = self.spec.get("podFailurePolicy")
-            known = policy.judge(rules, self.outcome(pod)) if rules else policy.Verdict()
+            known = policy.match_failure_policy(rules, self.outcome(pod)) if rules else policy.Verdict()
             self._verdicts[pod.uid] = known
         return known
 
@@ -150,16 +152,18 @@ class Count:
         """None if failures are not limited per index."""
         if self.index_limit is None:
             return None
-        ended = (pod.number for pod in self.pods if self._ends_index(pod))
+        ended = (pod.number for pod in self.pods if self._fails_index(pod))
         return self._extended("failedIndexes", ended, self.succeeded_indexes)
 
     def _recorded(self, name: str) -> Intervals:
         return indexes.parse(self.status.get(name) or "", self.completions or 0)
 
     def _extended(self, name: str, new: Iterable[int], excluded: Intervals) -> Intervals:
-        return indexes.union(self._recorded(name), indexes.of(n for n in new if not indexes.has(excluded, n)))
+        return indexes.union(
+            self._recorded(name), indexes.from_indexes(n for n in new if not indexes.contains(excluded, n))
+        )
 
-    def _ends_index(self, pod: Pod) -> bool:
+    def _fails_index(self, pod: Pod) -> bool:
         if not (pod.tracked and self.valid(pod) and self.failed(pod)):
             return False
         verdict = self.verdict(pod)
@@ -182,22 +186,24 @@ class Count:
         taken = indexes.union(
             self.succeeded_indexes,
             self.failed_indexes or [],
-            indexes.of(p.number for p in self.active if p.number >= 0),
+            indexes.from_indexes(p.number for p in self.active if p.number >= 0),
         )
         waiting = [p for p in self.pods if p.tracked and self.failed(p) and self.valid(p)]
-        waiting = [pod for pod in waiting if not indexes.has(taken, pod.number)]
+        waiting = [pod for pod in waiting if not indexes.contains(taken, pod.number)]
         waiting.sort(key=lambda pod: (sum(self.index_failures(pod)), self.ended_at(pod)))
         return {pod.number: pod for pod in waiting}
 
-    def seen(self) -> Numbers:
+    def seen(self) -> PodCounts:
         ready = sum(pod.ready == "True" for pod in self.active)
-        return Numbers(len(self.active), ready, sum(pod.terminating for pod in self.pods))
+        return PodCounts(len(self.active), ready, sum(pod.terminating for pod in self.pods))
 
 
 Change = Literal["", "Suspended", "Resumed"]
 
 
-def writes(count: Count, numbers: Numbers, ending: Ending | None, change: Change, group: int) -> list[Write]:
+def writes(
+    count: JobState, numbers: PodCounts, ending: FinishCondition | None, change: Change, group: int
+) -> list[Write]:
     """The writes that update the status and release ended pods. ending: why the Job should end. change: it was
     suspended or resumed. group: the first free group."""
     tally = _tally(count, ending)
@@ -207,27 +213,30 @@ def writes(count: Count, numbers: Numbers, ending: Ending | None, change: Change
     started = not count.spec.get("suspend") or (ending is not None and count.completions != 0)
     if change == "Resumed" or (start is None and started):
         start = now
-    common = _numbers(numbers) | {"startTime": start, "conditions": _conditions(count, ending, change, now) or None}
+    common = _pod_count_fields(numbers) | {
+        "startTime": start,
+        "conditions": _conditions(count, ending, change, now) or None,
+    }
     first = common | _counters(count, tally)
     last = common | _counters(count, tally.settled())
     event = _event(count, change, f"Job {change.lower()}") if change else None
     done = None
     if ending is not None and not (tally.more or numbers.terminating):
         final = _condition(ending.final, "True", ending.reason, ending.message, now)
-        last["conditions"] = _with(common["conditions"] or [], final)
+        last["conditions"] = _with_condition(common["conditions"] or [], final)
         if ending.succeeded:
             last["completionTime"] = now
             done = _event(count, "Completed", "Job completed")
         else:
             done = _event(count, ending.reason, ending.message, "Warning")
     revision = count.job.revision
-    if not tally.letting_go:
-        return _status(count, count.status, last, group, event or done, revision)
-    before = _status(count, count.status, first, group, event, revision)
+    if not tally.releasing:
+        return _status_patch(count, count.status, last, group, event or done, revision)
+    before = _status_patch(count, count.status, first, group, event, revision)
     return [
         *before,
-        *(release(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.letting_go),
-        *_status(count, first, last, group + 2, done, 0 if before else revision),
+        *(release(pod.namespace, pod.name, pod.uid, group + 1) for pod in tally.releasing),
+        *_status_patch(count, first, last, group + 2, done, 0 if before else revision),
     ]
 
 
@@ -255,7 +264,7 @@ class _Tally:
     failed: int
     succeeding: list[str]
     failing: list[str]
-    letting_go: list[Pod]
+    releasing: list[Pod]
     more: bool = False  # the next plan has to continue
 
     def settled(self) -> _Tally:
@@ -269,7 +278,7 @@ class _Tally:
         )
 
 
-def _tally(count: Count, ending: Ending | None) -> _Tally:
+def _tally(count: JobState, ending: FinishCondition | None) -> _Tally:
     """Selects the pods to count now. If the Job fails, running pods count as failed too."""
     tracked = {pod.uid for pod in count.pods if pod.tracked}
     succeeding = [uid for uid in count.uncounted_successes if uid in tracked]
@@ -284,7 +293,7 @@ def _tally(count: Count, ending: Ending | None) -> _Tally:
     )
     kept = {pod.uid for pod in count.replaced.values()}
     all_go = ending is not None or count.job.deleted is not None
-    room = max(_AT_ONCE, len(count.pods) // _ROUNDS) - len(succeeding) - len(failing)
+    room = max(_BATCH_SIZE, len(count.pods) // _ROUNDS) - len(succeeding) - len(failing)
     for pod in count.pods:
         if not pod.tracked or pod.uid in count.uncounted:
             continue
@@ -293,7 +302,7 @@ def _tally(count: Count, ending: Ending | None) -> _Tally:
             continue
         if room <= 0:
             return replace(tally, more=True)
-        tally.letting_go.append(pod)
+        tally.releasing.append(pod)
         if not count.valid(pod):
             continue
         if succeeded:
@@ -306,30 +315,32 @@ def _tally(count: Count, ending: Ending | None) -> _Tally:
     return tally
 
 
-def _numbers(numbers: Numbers) -> Object:
+def _pod_count_fields(numbers: PodCounts) -> Object:
     return {"active": numbers.active or None, "ready": numbers.ready, "terminating": numbers.terminating}
 
 
-def _counters(count: Count, tally: _Tally) -> Object:
+def _counters(count: JobState, tally: _Tally) -> Object:
     counters: Object = {
         "succeeded": (count.successes if count.indexed else tally.succeeded) or None,
         "failed": tally.failed or None,
         "uncountedTerminatedPods": {"succeeded": tally.succeeding or None, "failed": tally.failing or None},
     }
     if count.indexed:
-        counters["completedIndexes"] = indexes.text(count.succeeded_indexes) or None
+        counters["completedIndexes"] = indexes.format_intervals(count.succeeded_indexes) or None
         if count.failed_indexes is not None:
-            counters["failedIndexes"] = indexes.text(count.failed_indexes)
+            counters["failedIndexes"] = indexes.format_intervals(count.failed_indexes)
     return counters
 
 
-def _conditions(count: Count, ending: Ending | None, change: Change, now: str) -> list[Object]:
+def _conditions(count: JobState, ending: FinishCondition | None, change: Change, now: str) -> list[Object]:
     conditions: list[Object] = count.status.get("conditions") or []
-    if ending is not None and not count.job.is_true(ending.told):
-        conditions = _with(conditions, _condition(ending.told, "True", ending.reason, ending.message, now))
+    if ending is not None and not count.job.is_true(ending.interim):
+        conditions = _with_condition(conditions, _condition(ending.interim, "True", ending.reason, ending.message, now))
     if change:
         status = "True" if change == "Suspended" else "False"
-        conditions = _with(conditions, _condition("Suspended", status, f"Job{change}", f"Job {change.lower()}", now))
+        conditions = _with_condition(
+            conditions, _condition("Suspended", status, f"Job{change}", f"Job {change.lower()}", now)
+        )
     return conditions
 
 
@@ -338,7 +349,7 @@ def _condition(kind: str, status: str, reason: str, message: str, now: str) -> O
     return {"type": kind, "status": status, **times, "reason": reason, "message": message}
 
 
-def _with(conditions: list[Object], new: Object) -> list[Object]:
+def _with_condition(conditions: list[Object], new: Object) -> list[Object]:
     """Replace the condition of the same type, or add it at the end."""
     kinds = [each["type"] for each in conditions]
     if new["type"] not in kinds:
@@ -347,13 +358,13 @@ def _with(conditions: list[Object], new: Object) -> list[Object]:
     return [*conditions[:place], new, *conditions[place + 1 :]]
 
 
-def _event(count: Count, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
+def _event(count: JobState, reason: str, message: str, kind: Literal["Normal", "Warning"] = "Normal") -> Event:
     job = count.job
     return Event(reference(JOBS, job.namespace, job.name, job.uid), reason, message, kind)
 
 
-def _status(
-    count: Count, before: Object, after: Object, group: int, event: Event | None, revision: int = 0
+def _status_patch(
+    count: JobState, before: Object, after: Object, group: int, event: Event | None, revision: int = 0
 ) -> list[Write]:
     """A patch with the differences, if there are any."""
 

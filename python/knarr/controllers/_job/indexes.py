@@ -28,7 +28,7 @@ def parse(text: str, completions: int) -> Intervals:
     return union(found)
 
 
-def of(indexes: Iterable[int]) -> Intervals:
+def from_indexes(indexes: Iterable[int]) -> Intervals:
     return union((index, index) for index in indexes)
 
 
@@ -46,17 +46,17 @@ def total(intervals: Intervals) -> int:
     return sum(last - first + 1 for first, last in intervals)
 
 
-def has(intervals: Intervals, index: int) -> bool:
+def contains(intervals: Intervals, index: int) -> bool:
     at = bisect_left(intervals, index, key=lambda interval: interval[1])
     return at < len(intervals) and intervals[at][0] <= index
 
 
-def common(a: Intervals, b: Intervals) -> int:
+def count_common(a: Intervals, b: Intervals) -> int:
     """How many indexes are in both sets."""
     return total(a) + total(b) - total(union(a, b))
 
 
-def text(intervals: Intervals) -> str:
+def format_intervals(intervals: Intervals) -> str:
     """The format of a status, in which two adjacent indexes are written individually."""
     parts = []
     for first, last in intervals:

@@ -10,7 +10,7 @@ from knarr.controllers import _annotations
 from knarr.controllers.runtime.objects import controller_reference
 from knarr.kits.text.timestamps import time_or_none
 
-#: On a pod as long as its end is not counted.
+#: The finalizer that a pod keeps until it has been counted.
 TRACKING: Final = "batch.kubernetes.io/job-tracking"
 INDEX: Final = "batch.kubernetes.io/job-completion-index"
 FAILURES: Final = "batch.kubernetes.io/job-index-failure-count"
@@ -40,7 +40,7 @@ class Job(NamedTuple):
         return self.is_true("Complete") or self.is_true("Failed")
 
     @property
-    def ours(self) -> bool:
+    def is_managed(self) -> bool:
         """Whether it does not belong to another controller."""
         return bool((self.spec or {}).get("managedBy", CONTROLLER) == CONTROLLER)
 
@@ -82,10 +82,10 @@ class Pod(NamedTuple):
     @property
     def number(self) -> int:
         """Its completion index; -1 if it has none."""
-        return _annotations.number(self.completion, -1)
+        return _annotations.parse_number(self.completion, -1)
 
 
-class Detail(NamedTuple):
+class PodDetail(NamedTuple):
     """More fields of a pod that is replaced or deleted."""
 
     namespace: str
@@ -120,13 +120,13 @@ class Outcome(NamedTuple):
     disrupted: Annotated[str | None, "status.conditions[type=DisruptionTarget].status"]
 
 
-def failures(pod: Detail) -> tuple[int, int]:
+def failures(pod: PodDetail) -> tuple[int, int]:
     """How many pods of this index failed before it: those that count, and those that a policy ignores."""
-    counted, ignored = _annotations.number(pod.failures), _annotations.number(pod.ignored)
+    counted, ignored = _annotations.parse_number(pod.failures), _annotations.parse_number(pod.ignored)
     return counted if counted <= _COUNT_MAX else 0, ignored if ignored <= _COUNT_MAX else 0
 
 
-def value(pod: Detail) -> tuple[Any, ...]:
+def deletion_order(pod: PodDetail) -> tuple[Any, ...]:
     """A sort key: the pods with the least progress come first. Source: `controller_utils.go`, ActivePods.Less."""
     phases = {"Pending": 0, "Unknown": 1, "Running": 2}
 
@@ -141,7 +141,7 @@ def value(pod: Detail) -> tuple[Any, ...]:
     return bool(pod.node), phase, ready, since, restarts, newer(pod.created), pod.name
 
 
-class Maker:
+class PodBuilder:
     """Builds the bodies of a Job's pods. The common parts are built only once."""
 
     def __init__(self, job: Job) -> None:

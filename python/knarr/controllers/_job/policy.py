@@ -22,7 +22,7 @@ class Verdict(NamedTuple):
     message: str = ""  # why the whole Job fails
 
 
-def judge(policy: Object | None, pod: Outcome) -> Verdict:
+def match_failure_policy(policy: Object | None, pod: Outcome) -> Verdict:
     """The first matching rule decides. If none matches, the pod counts as failed. Rules with an action or an operator
     of a later API level are skipped."""
     conditions = pod.conditions or [{"type": "DisruptionTarget", "status": pod.disrupted}]
@@ -31,13 +31,13 @@ def judge(policy: Object | None, pod: Outcome) -> Verdict:
         if action not in _ACTIONS:
             continue
         if rule.get("onExitCodes"):
-            ended = _ended(rule["onExitCodes"], (*(pod.containers or ()), *(pod.init_containers or ())))
+            ended = _match_exit_code(rule["onExitCodes"], (*(pod.containers or ()), *(pod.init_containers or ())))
             if ended is None:
                 continue
             name, code = ended
             what = f"Container {name} for pod {pod.namespace}/{pod.name} failed with exit code {code}"
         else:
-            condition = _condition(rule.get("onPodConditions") or (), conditions)
+            condition = _match_condition(rule.get("onPodConditions") or (), conditions)
             if condition is None:
                 continue
             what = f"Pod {pod.namespace}/{pod.name} has condition {condition}"
@@ -46,7 +46,7 @@ def judge(policy: Object | None, pod: Outcome) -> Verdict:
     return Verdict()
 
 
-def _ended(requirement: Object, statuses: Iterable[Object]) -> tuple[str, int] | None:
+def _match_exit_code(requirement: Object, statuses: Iterable[Object]) -> tuple[str, int] | None:
     """The name and exit code of the first failed container that matches a rule."""
     if requirement["operator"] not in ("In", "NotIn"):
         return None
@@ -58,12 +58,12 @@ def _ended(requirement: Object, statuses: Iterable[Object]) -> tuple[str, int] |
     return None
 
 
-def _condition(patterns: Iterable[Object], conditions: Iterable[Object]) -> str | None:
+def _match_condition(patterns: Iterable[Object], conditions: Iterable[Object]) -> str | None:
     wanted = {(pattern["type"], pattern.get("status", "True")) for pattern in patterns}
     return next((each["type"] for each in conditions if (each["type"], each["status"]) in wanted), None)
 
 
-def success(policy: dict[str, Any] | None, completions: int, succeeded: Intervals) -> str:
+def match_success_policy(policy: dict[str, Any] | None, completions: int, succeeded: Intervals) -> str:
     """Why an indexed Job has succeeded although not all of its indexes have; "" if it has not."""
     if not succeeded:
         return ""
@@ -71,7 +71,7 @@ def success(policy: dict[str, Any] | None, completions: int, succeeded: Interval
         count = rule.get("succeededCount")
         if rule.get("succeededIndexes") is not None:
             wanted = indexes.parse(rule["succeededIndexes"], completions)
-            reached = indexes.common(wanted, succeeded)
+            reached = indexes.count_common(wanted, succeeded)
             met = bool(wanted) and (reached == indexes.total(wanted) or (count is not None and reached >= count))
         else:
             met = count is not None and indexes.total(succeeded) >= count

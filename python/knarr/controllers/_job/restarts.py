@@ -26,11 +26,11 @@ class Restarts:
     sums: dict[tuple[str, int], int] = field(default_factory=dict)  # by pod uid and revision
     complete: bool = True  # all pods have been read
 
-    def reach(self, limit: int, pods: list[Pod], views: Views) -> bool:
+    def reach_limit(self, limit: int, pods: list[Pod], views: Views) -> bool:
         """Whether the pending and running pods have this many restarts together. Until a pod is read, its highest
         count stands in for its sum."""
-        restarted = [pod for pod in pods if _at_least(pod) and pod.phase in ("Pending", "Running")]
-        if sum(map(_at_least, restarted)) >= limit:
+        restarted = [pod for pod in pods if _lower_bound(pod) and pod.phase in ("Pending", "Running")]
+        if sum(map(_lower_bound, restarted)) >= limit:
             return True
         sums = {key: self.sums[key] for key in map(_key, restarted) if key in self.sums}
         unread = [pod for pod in restarted if _key(pod) not in sums][:_READS_MAX]
@@ -39,14 +39,14 @@ class Restarts:
             if not isinstance(found, ApiError) and found["metadata"]["uid"] == pod.uid:
                 sums[_key(pod)] = _sum(found.get("status") or {})
         self.sums, self.complete = sums, len(sums) == len(restarted)
-        return sum(sums.get(_key(pod), _at_least(pod)) for pod in restarted) >= limit
+        return sum(sums.get(_key(pod), _lower_bound(pod)) for pod in restarted) >= limit
 
 
 def _key(pod: Pod) -> tuple[str, int]:
     return pod.uid, pod.revision
 
 
-def _at_least(pod: Pod) -> int:
+def _lower_bound(pod: Pod) -> int:
     return (pod.restarts or 0) + (pod.init_restarts or 0)
 
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any, Final, NamedTuple
 
-_FRESH: Final = 1.0  # how long the result of checking all nodes is reused
+_REFRESH_SECONDS: Final = 1.0  # how long the result of checking all nodes is reused
 _NODES_PER_SECOND: Final = 2000  # a large cluster reuses it longer: one second for this many nodes
 _NEVER: Final = float("inf")
 
@@ -49,26 +49,26 @@ class Zones:
     """The state of all zones."""
 
     zones: dict[str, Zone] = field(default_factory=dict)
-    looked: datetime | None = None
+    checked: datetime | None = None
     stopped: bool = False  # every node of the cluster is unhealthy
     nodes: int = 0
 
     def fresh(self, now: datetime) -> bool:
-        seconds = max(_FRESH, self.nodes / _NODES_PER_SECOND)
-        return self.looked is not None and abs((now - self.looked).total_seconds()) < seconds
+        seconds = max(_REFRESH_SECONDS, self.nodes / _NODES_PER_SECOND)
+        return self.checked is not None and abs((now - self.checked).total_seconds()) < seconds
 
-    def look(self, nodes: Iterable[tuple[str, bool | None]], given: Rates, now: datetime) -> None:
+    def refresh(self, nodes: Iterable[tuple[str, bool | None]], given: Rates, now: datetime) -> None:
         """Update each zone's rate. `nodes` has each node's zone and readiness, which is None for an excluded node."""
         counts: dict[str, list[int]] = {}
         for zone, ready in nodes:
             count = counts.setdefault(zone, [0, 0])
             if ready is not None:
                 count[ready] += 1
-        self.looked, self.nodes = now, sum(map(sum, counts.values()))
+        self.checked, self.nodes = now, sum(map(sum, counts.values()))
         self.stopped = self.nodes > 0 and sum(ready for _, ready in counts.values()) == 0
         self.zones = {name: self.zones.get(name, Zone(given.node_eviction_rate)) for name in counts}
-        for name, (unwell, well) in counts.items():
-            self.zones[name].rate = _rate(unwell, well, given)
+        for name, (unhealthy, well) in counts.items():
+            self.zones[name].rate = _rate(unhealthy, well, given)
 
     def wait(self, name: str, now: datetime) -> float:
         """Seconds until one more node of this zone may lose its pods. 0: now; the node is then counted."""
@@ -84,9 +84,9 @@ class Zones:
         return 0.0
 
 
-def _rate(unwell: int, ready: int, given: Rates) -> float:
-    partial = ready > 0 and unwell > 2 and unwell / (unwell + ready) >= given.unhealthy_zone_threshold
+def _rate(unhealthy: int, ready: int, given: Rates) -> float:
+    partial = ready > 0 and unhealthy > 2 and unhealthy / (unhealthy + ready) >= given.unhealthy_zone_threshold
     if not partial:
         return given.node_eviction_rate
-    large = unwell + ready > given.large_cluster_size_threshold
+    large = unhealthy + ready > given.large_cluster_size_threshold
     return given.secondary_node_eviction_rate if large else 0.0

@@ -14,7 +14,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PODS, STATEFUL_SETS
 from knarr.codec import json_dumps
-from knarr.controllers._ownership import adoptable, beside
+from knarr.controllers._ownership import adoptable, in_same_namespace
 from knarr.controllers._pods import PLAN_BYTES_MAX
 from knarr.controllers._statefulset.pods import Member, StatefulSet, ordinal_of
 from knarr.controllers.runtime.declare import Outdated, Question, Views
@@ -38,12 +38,12 @@ class Claim(NamedTuple):
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
 
-def _named(template: dict[str, Any], member: Member) -> str:
+def _claim_name(template: dict[str, Any], member: Member) -> str:
     return f"{template['metadata']['name']}-{member.name}"
 
 
-def _existing(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
-    rows = (views[Claim].get(found.namespace, _named(template, member)) for template in found.claims)
+def _existing_claims(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
+    rows = (views[Claim].get(found.namespace, _claim_name(template, member)) for template in found.claims)
     return [row for row in rows if row is not None]
 
 
@@ -52,7 +52,7 @@ def bytes_per_pod(found: StatefulSet) -> int:
     return len(json_dumps(found.claims)) + len(found.claims) * (len(json_dumps(found.selector)) + _WRITE_BYTES)
 
 
-def beyond_limits(found: StatefulSet) -> Event | None:
+def limit_warning(found: StatefulSet) -> Event | None:
     """A warning for a set whose claims would take too much of the controllers' time or memory."""
     if len(found.claims) <= TEMPLATES_MAX and bytes_per_pod(found) <= PLAN_BYTES_MAX:
         return None
@@ -61,12 +61,12 @@ def beyond_limits(found: StatefulSet) -> Event | None:
     return Event(reference(STATEFUL_SETS, found.namespace, found.name, found.uid), "TooManyClaims", text, "Warning")
 
 
-def missing(views: Views, found: StatefulSet, member: Member, group: int) -> list[Write]:
+def create_missing(views: Views, found: StatefulSet, member: Member, group: int) -> list[Write]:
     """Creates the missing claims of a pod."""
     writes = []
     regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
     for template in found.claims:
-        name = _named(template, member)
+        name = _claim_name(template, member)
         if views[Claim].get(found.namespace, name) is not None:
             continue
         given = template["metadata"]
@@ -74,7 +74,7 @@ def missing(views: Views, found: StatefulSet, member: Member, group: int) -> lis
         metadata["name"] = name
         metadata["labels"] = {**(given.get("labels") or {}), **((found.selector or {}).get("matchLabels") or {})}
         owners = list(given.get("ownerReferences") or ())
-        if _policy(found, "whenDeleted") and not any(owner.get("controller") for owner in owners):
+        if _policy_deletes(found, "whenDeleted") and not any(owner.get("controller") for owner in owners):
             owners.append(found.reference())
         if owners:
             metadata["ownerReferences"] = owners
@@ -102,39 +102,39 @@ def missing(views: Views, found: StatefulSet, member: Member, group: int) -> lis
     return writes
 
 
-def complete(views: Views, found: StatefulSet, member: Member) -> bool:
-    return len(_existing(views, found, member)) == len(found.claims)
+def all_exist(views: Views, found: StatefulSet, member: Member) -> bool:
+    return len(_existing_claims(views, found, member)) == len(found.claims)
 
 
-def leaving(views: Views, found: StatefulSet, member: Member) -> Claim | None:
+def find_terminating(views: Views, found: StatefulSet, member: Member) -> Claim | None:
     """A claim that a new pod must not use, because its data would be lost: it is being deleted, or the garbage
     collector is about to delete it."""
-    claims = _existing(views, found, member)
+    claims = _existing_claims(views, found, member)
     return next((claim for claim in claims if claim.deleted or _has_former_owner(found, member, claim)), None)
 
 
-def retain(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
+def apply_retention(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
     """Sets the owners with which the claims of a pod are deleted. beyond: the pod is being scaled down. A claim with
     another controller gets no second one."""
-    if beyond and _policy(found, "whenScaled"):
+    if beyond and _policy_deletes(found, "whenScaled"):
         ours = [controller_reference(PODS, member.name, member.pod.uid)] if member.pod else []
     else:
-        ours = [found.reference()] if _policy(found, "whenDeleted") else []
+        ours = [found.reference()] if _policy_deletes(found, "whenDeleted") else []
     writes = []
-    for claim in _managed(views, found, member):
+    for claim in _managed_claims(views, found, member):
         others = _other_owners(found, member, claim)
         controlled = any(owner.get("controller") for owner in others)
         writes += _set_owners(claim, others if controlled else others + ours, group)
     return writes
 
 
-def protect(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
+def remove_stale_owners(views: Views, found: StatefulSet, member: Member, beyond: bool, group: int) -> list[Write]:
     """Removes the owners that the policy does not allow any more, and adds none."""
-    forbidden = set() if _policy(found, "whenDeleted") else {found.uid}
-    if member.pod and not (beyond and _policy(found, "whenScaled")):
+    forbidden = set() if _policy_deletes(found, "whenDeleted") else {found.uid}
+    if member.pod and not (beyond and _policy_deletes(found, "whenScaled")):
         forbidden.add(member.pod.uid)
     writes = []
-    for claim in _managed(views, found, member):
+    for claim in _managed_claims(views, found, member):
         writes += _set_owners(claim, [owner for owner in claim.owners or () if owner["uid"] not in forbidden], group)
     return writes
 
@@ -142,12 +142,12 @@ def protect(views: Views, found: StatefulSet, member: Member, beyond: bool, grou
 def wrongly_owned(views: Views, found: StatefulSet) -> list[Member]:
     """The ordinals whose claims would be deleted with the set, although its policy now retains them. Their pods, which
     may have been scaled down long ago, are not looked up."""
-    if _policy(found, "whenDeleted"):
+    if _policy_deletes(found, "whenDeleted"):
         return []
     prefixes = [f"{template['metadata']['name']}-" for template in found.claims]
     ordinals = {
         ordinal
-        for claim in beside(found, views[Claim].controlled_by(found.uid))
+        for claim in in_same_namespace(found, views[Claim].controlled_by(found.uid))
         for prefix in prefixes
         if claim.name.startswith(prefix) and (ordinal := ordinal_of(found, claim.name[len(prefix) :])) is not None
     }
@@ -156,22 +156,22 @@ def wrongly_owned(views: Views, found: StatefulSet) -> list[Member]:
 
 def conflicts(views: Views, found: StatefulSet, member: Member) -> list[Event]:
     """A warning for each claim to which a policy Delete cannot be applied."""
-    if not _policy(found, "whenDeleted") and not _policy(found, "whenScaled"):
+    if not _policy_deletes(found, "whenDeleted") and not _policy_deletes(found, "whenScaled"):
         return []
     regarding = reference(STATEFUL_SETS, found.namespace, found.name, found.uid)
     return [
         Event(regarding, "ConflictingController", _CONFLICT.format(claim.name), "Warning")
-        for claim in _existing(views, found, member)
+        for claim in _existing_claims(views, found, member)
         if _has_former_owner(found, member, claim)
         or any(owner.get("controller") for owner in _other_owners(found, member, claim))
     ]
 
 
 def deleted_with_pods(found: StatefulSet) -> bool:
-    return bool(found.claims) and _policy(found, "whenScaled")
+    return bool(found.claims) and _policy_deletes(found, "whenScaled")
 
 
-def confirm(views: Views, found: StatefulSet) -> None:
+def confirm_unchanged(views: Views, found: StatefulSet) -> None:
     """Raises Outdated unless the server has the same set with the same spec. The view may lack a newer policy or size,
     or a deletion that orphans the claims, and their data cannot be brought back."""
     adoptable(views, STATEFUL_SETS, found, [found])
@@ -180,7 +180,7 @@ def confirm(views: Views, found: StatefulSet) -> None:
         raise Outdated
 
 
-def _policy(found: StatefulSet, when: str) -> bool:
+def _policy_deletes(found: StatefulSet, when: str) -> bool:
     """Whether claims are deleted in this case."""
     return bool((found.given("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
 
@@ -204,9 +204,9 @@ def _has_former_owner(found: StatefulSet, member: Member, claim: Claim) -> bool:
     return any(_our_uid(found, member, owner) not in (None, owner["uid"]) for owner in claim.owners or ())
 
 
-def _managed(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
+def _managed_claims(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
     """The claims whose owners may be changed. Those with a former owner are left to the garbage collector."""
-    return [claim for claim in _existing(views, found, member) if not _has_former_owner(found, member, claim)]
+    return [claim for claim in _existing_claims(views, found, member) if not _has_former_owner(found, member, claim)]
 
 
 def _set_owners(claim: Claim, owners: list[Object], group: int) -> list[Write]:

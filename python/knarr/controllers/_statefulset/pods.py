@@ -137,7 +137,7 @@ def members(found: StatefulSet, pods: list[Pod], current: str, update: str) -> t
     return [member(ordinal) for ordinal in within], [member(ordinal) for ordinal in beyond]
 
 
-def identity(member: Member) -> dict[str, str]:
+def identity_labels(member: Member) -> dict[str, str]:
     """Labels with which a Service or a user can select this single pod."""
     return {_NAME: member.name, _INDEX: str(member.ordinal)}
 
@@ -146,12 +146,12 @@ def has_identity(pod: Pod) -> bool:
     return (pod.labels or {}).get(_NAME) == pod.name
 
 
-def make(found: StatefulSet, member: Member, template: dict[str, Any]) -> Object:
+def new_pod(found: StatefulSet, member: Member, template: dict[str, Any]) -> Object:
     """The pod of an ordinal, with its own name as hostname and a volume for each of its claims."""
     pod = pod_of(template, found.reference())
     metadata = pod["metadata"]
     metadata["name"] = member.name
-    metadata["labels"] = {**(metadata.get("labels") or {}), **identity(member), REVISION: member.template}
+    metadata["labels"] = {**(metadata.get("labels") or {}), **identity_labels(member), REVISION: member.template}
     claimed = {claim["metadata"]["name"] for claim in found.claims}
     volumes = [
         {"name": name, "persistentVolumeClaim": {"claimName": f"{name}-{member.name}"}} for name in sorted(claimed)

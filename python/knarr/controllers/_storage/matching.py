@@ -7,7 +7,7 @@ from fractions import Fraction
 from functools import cached_property
 from typing import Final
 
-from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Class, Node, Volume, volumes_naming
+from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Node, StorageClass, Volume, volumes_naming
 from knarr.controllers.runtime.declare import Identity, Views
 from knarr.kits.text.quantity import amount
 
@@ -39,9 +39,9 @@ class Matcher:
         If the class waits for a pod, the scheduler chooses. A scheduler of an earlier release names only a node, also
         for a class that creates no volumes, and leaves the choice among that node's volumes to the binder.
         """
-        found, node = self._views[Class].get("", claim.storage_class), None
-        if found is not None and found.waits:
-            node = self._views[Node].get("", claim.says(SELECTED_NODE))
+        found, node = self._views[StorageClass].get("", claim.storage_class), None
+        if found is not None and found.waits_for_consumer:
+            node = self._views[Node].get("", claim.annotation(SELECTED_NODE))
             if node is None or found.provisioner != NO_PROVISIONER:
                 return
         selector = claim.get("selector")
@@ -53,7 +53,7 @@ class Matcher:
                 selected = {each.name for each in self._views[Identity].selected(selector, "")}
             if selected is not None and volume.name not in selected:
                 continue
-            if not mismatch(volume, claim) and (node is None or _reaches(volume, node)):
+            if not mismatch(volume, claim) and (node is None or _is_accessible_from(volume, node)):
                 yield volume
 
     @cached_property
@@ -103,7 +103,7 @@ def _rank(volume: Volume) -> tuple[int, Fraction, str]:
     return len(set(volume.get("accessModes") or ())), amount(volume.get("capacity"), "storage"), volume.name
 
 
-def _reaches(volume: Volume, node: Node) -> bool:
+def _is_accessible_from(volume: Volume, node: Node) -> bool:
     from knarr.pods import Placement
 
     return Placement(volume.affinity).selects(node.name, node.labels)

@@ -37,7 +37,7 @@ class Claim(NamedTuple):
     def has(self, annotation: str) -> bool:
         return annotation in (self.annotations or {})
 
-    def says(self, annotation: str) -> str:
+    def annotation(self, annotation: str) -> str:
         return (self.annotations or {}).get(annotation, "")
 
     def get(self, field: str) -> Any:
@@ -49,7 +49,7 @@ class Claim(NamedTuple):
 
     @property
     def storage_class(self) -> str:
-        return self.says(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
+        return self.annotation(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
 
     @property
     def names_class(self) -> bool:
@@ -73,7 +73,7 @@ class Volume(NamedTuple):
     def has(self, annotation: str) -> bool:
         return annotation in (self.annotations or {})
 
-    def says(self, annotation: str) -> str:
+    def annotation(self, annotation: str) -> str:
         return (self.annotations or {}).get(annotation, "")
 
     def get(self, field: str) -> Any:
@@ -81,7 +81,7 @@ class Volume(NamedTuple):
 
     @property
     def storage_class(self) -> str:
-        return self.says(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
+        return self.annotation(_CLASS) if self.has(_CLASS) else self.get("storageClassName") or ""
 
     @property
     def is_free(self) -> bool:
@@ -111,7 +111,7 @@ class Volume(NamedTuple):
         return self.claim_key == (claim.namespace, claim.name) and self.claim_uid in ("", claim.uid)
 
 
-class Class(NamedTuple):
+class StorageClass(NamedTuple):
     namespace: str
     name: str
     uid: str
@@ -130,7 +130,7 @@ class Class(NamedTuple):
         return any((self.annotations or {}).get(each) == "true" for each in _IS_DEFAULT)
 
     @property
-    def waits(self) -> bool:
+    def waits_for_consumer(self) -> bool:
         """A claim gets its volume only after a pod that uses it has a node."""
         return self.binding == "WaitForFirstConsumer"
 
@@ -152,12 +152,12 @@ def controller_uid(owners: list[Object] | None) -> str:
     return next((owner["uid"] for owner in owners or () if owner.get("controller")), "")
 
 
-def claim_is_gone(volume: Volume) -> Write:
+def require_claim_gone(volume: Volume) -> Write:
     """Stops a plan if the server still has the volume's claim. The view of claims may be behind that of volumes."""
     return Write("absent", PERSISTENT_VOLUME_CLAIMS, *volume.claim_key, uid=volume.claim_uid, missing_ok=True)
 
 
-def claim_is_unchanged(claim: Claim) -> Write:
+def require_claim_unchanged(claim: Claim) -> Write:
     """Stops a plan if the claim has changed or is gone."""
     return patch_claim(claim, {})
 
@@ -183,7 +183,7 @@ def patch_volume(volume: Volume, body: Object, group: int = 0) -> Write:
     )
 
 
-def withdraw_node(claim: Claim) -> Write:
+def clear_selected_node(claim: Claim) -> Write:
     """Tells the scheduler to choose a node for the claim again."""
     return patch_claim(claim, {"metadata": {"annotations": {SELECTED_NODE: None}}})
 

@@ -59,7 +59,7 @@ class Writer(io.RawIOBase):
         for recipient in recipients:
             ephemeral = new_identity()
             share = recipient_of(ephemeral)
-            wrapped = _wrapper(ephemeral, recipient, share + recipient).encrypt(bytes(12), file_key, None)
+            wrapped = _wrapping_cipher(ephemeral, recipient, share + recipient).encrypt(bytes(12), file_key, None)
             header += b"-> X25519 %s\n%s\n" % (_encode(share), _encode(wrapped))
         header += b"---"
         file.write(b"%s %s\n%s" % (header, _encode(_mac(file_key, header)), nonce))
@@ -117,7 +117,9 @@ def _file_key(file: IO[bytes], identities: Sequence[bytes]) -> bytes:
         share, wrapped = _decode(shares[0]), _decode(body)
         for identity in identities:
             try:
-                key = _wrapper(identity, share, share + recipient_of(identity)).decrypt(bytes(12), wrapped, None)
+                key = _wrapping_cipher(identity, share, share + recipient_of(identity)).decrypt(
+                    bytes(12), wrapped, None
+                )
             except InvalidTag:
                 continue
             except ValueError:
@@ -145,7 +147,7 @@ def _chunks(file: IO[bytes], file_key: bytes) -> Iterator[bytes]:
         count += 1
 
 
-def _wrapper(private: bytes, public: bytes, salt: bytes) -> ChaCha20Poly1305:
+def _wrapping_cipher(private: bytes, public: bytes, salt: bytes) -> ChaCha20Poly1305:
     secret = X25519PrivateKey.from_private_bytes(private).exchange(X25519PublicKey.from_public_bytes(public))
     return ChaCha20Poly1305(_derive(secret, salt, b"age-encryption.org/v1/X25519"))
 

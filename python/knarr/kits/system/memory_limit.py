@@ -32,7 +32,7 @@ def cgroup_limits(process: Path) -> Iterator[int]:
             controller, files = "memory", ["memory.limit_in_bytes"]
         else:
             continue
-        root, mounted_at = _unescaped(fields[3]), Path(_unescaped(fields[4]))
+        root, mounted_at = _unescape(fields[3]), Path(_unescape(fields[4]))
         for _, controllers, path in groups:
             if controller in controllers.split(",") and PurePosixPath(path).is_relative_to(root):
                 own = PurePosixPath(path).relative_to(root)
@@ -43,7 +43,7 @@ def _lines(file: Path) -> list[str]:
     return os.fsdecode(file.read_bytes()).split("\n")[:-1]
 
 
-def _unescaped(path: str) -> str:
+def _unescape(path: str) -> str:
     return re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), path)
 
 

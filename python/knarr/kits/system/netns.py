@@ -65,7 +65,7 @@ def mounted(inode: int) -> list[str]:
 @contextmanager
 def entered(descriptor: int) -> Iterator[None]:
     """Move this thread to that namespace; threads and processes that it starts inherit it. Raises OSError."""
-    with returning():
+    with restore_on_exit():
         if _libc.setns(descriptor, CLONE_NEWNET) != 0:
             raise last_error("setns")
         yield
@@ -74,7 +74,7 @@ def entered(descriptor: int) -> Iterator[None]:
 @contextmanager
 def empty() -> Iterator[None]:
     """Move this thread to a new namespace that has only a loopback link, and that disappears with its last process."""
-    with returning():
+    with restore_on_exit():
         if _libc.unshare(CLONE_NEWNET) != 0:
             raise last_error("unshare")
         subprocess.run(["ip", "link", "set", "lo", "up"], check=True, capture_output=True)
@@ -82,7 +82,7 @@ def empty() -> Iterator[None]:
 
 
 @contextmanager
-def returning() -> Iterator[None]:
+def restore_on_exit() -> Iterator[None]:
     """Return this thread to its previous namespace at the end."""
     home = os.open(OWN, os.O_RDONLY | os.O_CLOEXEC)
     try:

@@ -14,11 +14,11 @@ _VERB: Final = re.compile(r"%([-+# 0]*)(\d+)?(?:\.(\d*))?(.?)", re.DOTALL)
 _ESCAPES: Final = {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\r", "\t": r"\t", "\v": r"\v"}
 
 
-def ordered(value: Any) -> Any:
+def sort_keys(value: Any) -> Any:
     """The same value with sorted fields, as Go writes a map in JSON."""
     if isinstance(value, dict):
-        return {key: ordered(value[key]) for key in sorted(value)}
-    return [ordered(each) for each in value] if isinstance(value, list) else value
+        return {key: sort_keys(value[key]) for key in sorted(value)}
+    return [sort_keys(each) for each in value] if isinstance(value, list) else value
 
 
 def type_name(value: Any) -> str:
@@ -38,7 +38,7 @@ def type_name(value: Any) -> str:
     return "[]interface {}"
 
 
-def plain(value: Any) -> str:
+def format_value(value: Any) -> str:
     """`%v`: `map[a:1 b:[x y]]`"""
     match value:
         case None:
@@ -48,13 +48,13 @@ def plain(value: Any) -> str:
         case float():
             return number(value)
         case dict():
-            return f"map[{' '.join(f'{key}:{plain(value[key])}' for key in sorted(value))}]"
+            return f"map[{' '.join(f'{key}:{format_value(value[key])}' for key in sorted(value))}]"
         case list():
-            return f"[{' '.join(map(plain, value))}]"
+            return f"[{' '.join(map(format_value, value))}]"
     return str(value)
 
 
-def source(value: Any) -> str:
+def format_go_syntax(value: Any) -> str:
     """`%#v`: the value as Go code."""
     match value:
         case None:
@@ -62,11 +62,11 @@ def source(value: Any) -> str:
         case str():
             return quoted(value)
         case dict():
-            pairs = (f"{quoted(key)}:{source(value[key])}" for key in sorted(value))
+            pairs = (f"{quoted(key)}:{format_go_syntax(value[key])}" for key in sorted(value))
             return f"{type_name(value)}{{{', '.join(pairs)}}}"
         case list():
-            return f"{type_name(value)}{{{', '.join(map(source, value))}}}"
-    return plain(value)
+            return f"{type_name(value)}{{{', '.join(map(format_go_syntax, value))}}}"
+    return format_value(value)
 
 
 def number(value: float) -> str:
@@ -117,26 +117,26 @@ def sprintf(template: str, values: Sequence[Any]) -> str:
             return "%!(NOVERB)"
         if not rest:
             return f"%!{verb}(MISSING)"
-        text = _verb(rest.pop(0), verb, flags, None if precision is None else int(precision or 0))
+        text = _format_verb(rest.pop(0), verb, flags, None if precision is None else int(precision or 0))
         size = int(width or 0)
         if "-" in flags:
             return text.ljust(size)
         return text.zfill(size) if "0" in flags else text.rjust(size)
 
     text = _VERB.sub(replace, template)
-    extra = ", ".join(f"{type_name(value)}={plain(value)}" for value in rest)
+    extra = ", ".join(f"{type_name(value)}={format_value(value)}" for value in rest)
     return f"{text}%!(EXTRA {extra})" if extra else text
 
 
-def _verb(value: Any, verb: str, flags: str, precision: int | None) -> str:
+def _format_verb(value: Any, verb: str, flags: str, precision: int | None) -> str:
     is_int = isinstance(value, int) and not isinstance(value, bool)
     match verb:
         case "v":
-            return source(value) if "#" in flags else plain(value)
+            return format_go_syntax(value) if "#" in flags else format_value(value)
         case "T":
             return type_name(value)
         case "t" if isinstance(value, bool):
-            return plain(value)
+            return format_value(value)
         case "s" | "q" | "x" | "X" if isinstance(value, str):
             text = value if precision is None else value[:precision]
             if verb in "xX":
@@ -149,11 +149,14 @@ def _verb(value: Any, verb: str, flags: str, precision: int | None) -> str:
         case "g" | "G" if isinstance(value, float):
             return number(value) if precision is None else f"{value:.{precision}{verb}}"
         case "s" | "d" | "q" if isinstance(value, dict):
-            pairs = (f"{_verb(key, verb, '', None)}:{_verb(value[key], verb, '', None)}" for key in sorted(value))
+            pairs = (
+                f"{_format_verb(key, verb, '', None)}:{_format_verb(value[key], verb, '', None)}"
+                for key in sorted(value)
+            )
             return f"map[{' '.join(pairs)}]"
         case _ if isinstance(value, list):
-            return f"[{' '.join(_verb(each, verb, flags, precision) for each in value)}]"
-    return f"%!{verb}({type_name(value)}={plain(value)})" if value is not None else f"%!{verb}(<nil>)"
+            return f"[{' '.join(_format_verb(each, verb, flags, precision) for each in value)}]"
+    return f"%!{verb}({type_name(value)}={format_value(value)})" if value is not None else f"%!{verb}(<nil>)"
 
 
 def sprint(values: Sequence[Any]) -> str:
@@ -161,5 +164,5 @@ def sprint(values: Sequence[Any]) -> str:
     said = ""
     for at, value in enumerate(values):
         space = at and not isinstance(value, str) and not isinstance(values[at - 1], str)
-        said += (" " if space else "") + plain(value)
+        said += (" " if space else "") + format_value(value)
     return said

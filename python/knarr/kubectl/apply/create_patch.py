@@ -32,7 +32,7 @@ _RETAIN: Final = "$retainKeys"
 _DIRECTIVE: Final = "$patch"
 
 
-class _Want(NamedTuple):
+class _DiffOptions(NamedTuple):
     """Which differences a patch includes."""
 
     changes: bool = True  # includes additions
@@ -44,27 +44,27 @@ class _Want(NamedTuple):
 
 def strategic(schema: Schema, old: Object, new: Object) -> Object:
     """The patch from `old` to `new`. Raises CommandError if the objects do not fit the schema."""
-    return _difference(schema, old, new, _Want())
+    return _difference(schema, old, new, _DiffOptions())
 
 
 def strategic_apply(schema: Schema, applied: Object, wanted: Object, live: Object) -> Object:
     """The patch for a live object. Raises CommandError if the objects do not fit the schema."""
-    changes = _difference(schema, live, wanted, _Want(deletions=False))
-    deletions = _difference(schema, applied, wanted, _Want(changes=False))
-    return _joined(schema, deletions, changes)
+    changes = _difference(schema, live, wanted, _DiffOptions(deletions=False))
+    deletions = _difference(schema, applied, wanted, _DiffOptions(changes=False))
+    return _merge_patches(schema, deletions, changes)
 
 
-def _difference(schema: Schema, old: Object, new: Object, want: _Want, *, retain: bool = False) -> Object:
+def _difference(schema: Schema, old: Object, new: Object, want: _DiffOptions, *, retain: bool = False) -> Object:
     patch: Object = {}
     for name, value in new.items():
         before: Any = old.get(name)
         if name not in old or type(before) is not type(value) or not isinstance(value, (dict, list)):
-            if want.changes and not (name in old and same(before, value)):
+            if want.changes and not (name in old and json_equal(before, value)):
                 patch[name] = value
         elif isinstance(value, dict):
-            patch |= _object(schema, name, before, value, want)
+            patch |= _diff_object(schema, name, before, value, want)
         else:
-            patch |= _list(schema, name, before, value, want)
+            patch |= _diff_list(schema, name, before, value, want)
     if want.deletions:
         patch |= {name: None for name in old if name not in new}
     kept = sorted(name for name, value in new.items() if value is not None) if retain else []
@@ -73,11 +73,11 @@ def _difference(schema: Schema, old: Object, new: Object, want: _Want, *, retain
     return patch
 
 
-def _object(schema: Schema, name: str, old: Object, new: Object, want: _Want) -> Object:
+def _diff_object(schema: Schema, name: str, old: Object, new: Object, want: _DiffOptions) -> Object:
     try:
         inner, rule = schema.field(name)
     except UnknownField:  # a field that the schema does not have is fine as long as nobody changes it
-        if same(old, new):
+        if json_equal(old, new):
             return {}
         raise
     if rule.strategy == "replace":
@@ -86,29 +86,29 @@ def _object(schema: Schema, name: str, old: Object, new: Object, want: _Want) ->
     return {name: patch} if patch else {}
 
 
-def _list(schema: Schema, name: str, old: list[Any], new: list[Any], want: _Want) -> Object:
+def _diff_list(schema: Schema, name: str, old: list[Any], new: list[Any], want: _DiffOptions) -> Object:
     try:
         inner, rule = schema.field(name)
     except UnknownField:
-        if same(old, new):
+        if json_equal(old, new):
             return {}
         raise
     if rule.strategy != "merge":
-        return {name: new} if want.changes and not same(old, new) else {}
+        return {name: new} if want.changes and not json_equal(old, new) else {}
     if not old:
         return {name: new} if want.changes and new else {}
     kinds = {type(item) for item in [*old, *new]}
     if len(kinds) > 1:
         raise CommandError(f"list element types are not identical: {_text([old, new])}")
-    parts = _items(inner, rule, old, new, want) if dict in kinds else _values(old, new, want)
+    parts = _diff_object_list(inner, rule, old, new, want) if dict in kinds else _diff_scalar_list(old, new, want)
     return {prefix + name: items for prefix, items in zip(("", _DELETE, _ORDER), parts, strict=True) if items}
 
 
-Parts = tuple[list[Any], list[Any], list[Any]]
+ListDiff = tuple[list[Any], list[Any], list[Any]]
 """For one list: items to merge, plain values to delete, and the order of the result."""
 
 
-def _items(schema: Schema, rule: Rule, old: list[Object], new: list[Object], want: _Want) -> Parts:
+def _diff_object_list(schema: Schema, rule: Rule, old: list[Object], new: list[Object], want: _DiffOptions) -> ListDiff:
     changed: list[Object] = []
     deleted: list[Object] = []
     for before, after in _pairs(old, new, lambda item: _text(_key(item, rule.key))):
@@ -124,7 +124,7 @@ def _items(schema: Schema, rule: Rule, old: list[Object], new: list[Object], wan
     return patches, [], [{rule.key: key} for key in keys] if patches or moved else []
 
 
-def _values(old: list[Any], new: list[Any], want: _Want) -> Parts:
+def _diff_scalar_list(old: list[Any], new: list[Any], want: _DiffOptions) -> ListDiff:
     pairs = _pairs(old, new, _text)
     added = [after for before, after in pairs if before is None] if want.changes else []
     deleted = [before for before, after in pairs if after is None] if want.deletions else []
@@ -144,22 +144,22 @@ def _pairs(old: list[Any], new: list[Any], key: Callable[[Any], str]) -> list[tu
     return pairs + [(item, None) for item in before] + [(None, item) for item in after]
 
 
-def _joined(schema: Schema, deletions: Object, changes: Object) -> Object:
+def _merge_patches(schema: Schema, deletions: Object, changes: Object) -> Object:
     patch = dict(deletions)
     for name, value in changes.items():
         have = patch.get(name)
         if isinstance(have, dict) and isinstance(value, dict):
-            patch[name] = _joined(schema.field(name)[0], have, value)
+            patch[name] = _merge_patches(schema.field(name)[0], have, value)
         elif isinstance(have, list) and isinstance(value, list) and not name.startswith("$"):
             inner, rule = schema.field(name)
             order = changes.get(_ORDER + name) or deletions.get(_ORDER + name) or value
-            patch[name] = _joined_items(inner, rule.key, have, value, order)
+            patch[name] = _merge_patch_items(inner, rule.key, have, value, order)
         else:
             patch[name] = value
     return patch
 
 
-def _joined_items(
+def _merge_patch_items(
     schema: Schema, key: str, deletions: list[Object], changes: list[Object], order: list[Any]
 ) -> list[Object]:
     deleted = [item for item in deletions if _DIRECTIVE in item]
@@ -169,7 +169,7 @@ def _joined_items(
         if at is None:
             patches.append(item)
         else:
-            patches[at] = _joined(schema, patches[at], item)
+            patches[at] = _merge_patches(schema, patches[at], item)
     return _in_order(patches, order, key) + deleted
 
 
@@ -209,19 +209,19 @@ def merge(old: Object, new: Object) -> Object:
         if name in old and isinstance(before, dict) and isinstance(value, dict):
             inner = merge(before, value)
             patch |= {name: inner} if inner else {}
-        elif name not in old or not same(before, value):
+        elif name not in old or not json_equal(before, value):
             patch[name] = value
     return patch
 
 
 def merge_apply(applied: Object, wanted: Object, live: Object) -> Object:
     """The patch for a live object."""
-    return dict(merged(_nulls(merge(applied, wanted)), _without_nulls(merge(live, wanted))))
+    return dict(merged(_deletions(merge(applied, wanted)), _without_nulls(merge(live, wanted))))
 
 
-def _nulls(patch: Object) -> Object:
+def _deletions(patch: Object) -> Object:
     """What a patch deletes."""
-    inner = {name: _nulls(value) if isinstance(value, dict) else value for name, value in patch.items()}
+    inner = {name: _deletions(value) if isinstance(value, dict) else value for name, value in patch.items()}
     return {name: value for name, value in inner.items() if value is None or (isinstance(value, dict) and value)}
 
 
@@ -257,14 +257,14 @@ def conflicts(schema: Schema | None, left: Object, right: Object, path: str = ""
             for item, other in product(ours, theirs) if rule.key else ():
                 if item[rule.key] == other[rule.key]:
                     yield from conflicts(inner, item, other, f"{path}.{name}[{rule.key}={item[rule.key]}]")
-        elif not same(ours, theirs):
+        elif not json_equal(ours, theirs):
             yield f"{path}.{name}"
 
 
-def same(left: Any, right: Any) -> bool:
+def json_equal(left: Any, right: Any) -> bool:
     """Whether two JSON values are equal. Unlike in Python, True differs from 1."""
     if isinstance(left, dict) and isinstance(right, dict):
-        return left.keys() == right.keys() and all(same(value, right[name]) for name, value in left.items())
+        return left.keys() == right.keys() and all(json_equal(value, right[name]) for name, value in left.items())
     if isinstance(left, list) and isinstance(right, list):
-        return len(left) == len(right) and all(map(same, left, right))
+        return len(left) == len(right) and all(map(json_equal, left, right))
     return isinstance(left, bool) is isinstance(right, bool) and bool(left == right)

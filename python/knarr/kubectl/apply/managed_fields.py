@@ -50,7 +50,7 @@ def migrate(session: Session, place: Place, item: Object, query: Mapping[str, st
             entries = item["metadata"].get("managedFields") or []
             wanted = entries
             for name in sorted(old):
-                wanted = handed_over(wanted, name, owner)
+                wanted = transfer_ownership(wanted, name, owner)
             if wanted == entries:
                 return item, False
             # not `test` but `replace`: then a concurrent change is a Conflict, and not an invalid request
@@ -90,7 +90,7 @@ def _owners(item: Object, operation: str) -> list[Entry]:
     return found
 
 
-def handed_over(entries: Sequence[Entry], old: str, new: str) -> list[Entry]:
+def transfer_ownership(entries: Sequence[Entry], old: str, new: str) -> list[Entry]:
     """managedFields in which `new` owns by apply what `old` owned by updates."""
 
     def updated(entry: Entry) -> bool:
@@ -108,18 +108,20 @@ def handed_over(entries: Sequence[Entry], old: str, new: str) -> list[Entry]:
     same_version = (each for each in entries if updated(each) and each["apiVersion"] == target["apiVersion"])
     other = next(same_version, None)
     if other is not None:
-        target["fieldsV1"] = united(target["fieldsV1"], other["fieldsV1"])
+        target["fieldsV1"] = field_union(target["fieldsV1"], other["fieldsV1"])
     kept = [target if each is entries[at] else each for each in entries]
     return [each for each in kept if not updated(each)]
 
 
-def united(left: Entry, right: Entry) -> Entry:
+def field_union(left: Entry, right: Entry) -> Entry:
     """The fields of both sets. In this format, {} is a field, and {"f:a": {}} a field within one that is itself in the
     set only if there is a `.`, too."""
     if left == right:
         return left
     left, right = left or {".": {}}, right or {".": {}}
     return {
-        name: united(left[name], right[name]) if name in left and name in right else left.get(name, right.get(name))
+        name: field_union(left[name], right[name])
+        if name in left and name in right
+        else left.get(name, right.get(name))
         for name in sorted({*left, *right})
     }

@@ -15,7 +15,7 @@ from knarr.codec import JsonError, json_loads
 from knarr.kubectl.apply.create_patch import conflicts, merge, merge_apply, strategic, strategic_apply
 from knarr.kubectl.apply.patch_schema import Schema, UnknownField, schema
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.resource.mutation import last_applied, unannotated
+from knarr.kubectl.resource.mutation import last_applied, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
 _RETRIES: Final = 5
@@ -39,7 +39,7 @@ class Update:
             if attempt:
                 time.sleep(0 if attempt == 1 else 1)
                 live = self.session.get(self.place.path())
-            how, self.patch = difference(self.place, self.wanted, live)
+            how, self.patch = three_way_patch(self.place, self.wanted, live)
             if not self.patch:
                 return live
             if not self.overwrite:
@@ -57,13 +57,13 @@ class Update:
 
 def _check_conflicts(place: Place, patch: Object, live: Object) -> None:
     """Raises CommandError if the patch changes a field that somebody has changed since the last apply."""
-    _, theirs = change(place, json_loads(last_applied(live) or "{}"), unannotated(live))
+    _, theirs = two_way_patch(place, json_loads(last_applied(live) or "{}"), without_last_applied(live))
     resource = place.served.resource
     if fields := ", ".join(conflicts(schema(resource.api_version, resource.kind), patch, theirs)):
         raise CommandError(f"--overwrite is false, and the patch conflicts with changes since the last apply: {fields}")
 
 
-def difference(place: Place, wanted: Object, live: Object) -> tuple[str, Object]:
+def three_way_patch(place: Place, wanted: Object, live: Object) -> tuple[str, Object]:
     """The patch that applies a configuration, and its type. Raises CommandError."""
     try:
         applied: Object = json_loads(last_applied(live) or "{}")
@@ -76,7 +76,7 @@ def difference(place: Place, wanted: Object, live: Object) -> tuple[str, Object]
     )
 
 
-def change(place: Place, old: Object, new: Object) -> tuple[str, Object]:
+def two_way_patch(place: Place, old: Object, new: Object) -> tuple[str, Object]:
     """The patch between two states, and its type. Raises CommandError."""
     return _patch(place, lambda known: strategic(known, old, new), lambda: merge(old, new))
 

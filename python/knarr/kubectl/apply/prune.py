@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from knarr.client.discovery import Served, named
+from knarr.client.discovery import Served, find_by_name
 from knarr.client.errors import ApiError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag
@@ -29,21 +29,21 @@ _KINDS: Final = (
 )
 
 
-def allowed(session: Session, words: Sequence[str]) -> list[Served]:
+def prunable_kinds(session: Session, words: Sequence[str]) -> list[Served]:
     """The kinds that may be pruned; without any word, the usual ones. Raises CommandError."""
     found = []
     for word in words or _KINDS:
         if word.count("/") != 2:
             raise CommandError(f"invalid GroupVersionKind format: {word}, please follow <group/version/kind>")
         version, _, kind = word.removeprefix("core/").removeprefix("/").rpartition("/")
-        served = named(session.served, f"{version}/{kind}")
+        served = find_by_name(session.served, f"{version}/{kind}")
         if served is None:
             raise CommandError(f'no matches for kind "{kind}" in version "{version}"')
         found.append(served)
     return found
 
 
-def stale(session: Session, kinds: Sequence[Served], namespaces: Iterable[str], uids: set[str]) -> Iterator[Item]:
+def find_stale(session: Session, kinds: Sequence[Served], namespaces: Iterable[str], uids: set[str]) -> Iterator[Item]:
     """The applied objects whose uids are not among those of the files. Raises CommandError."""
     places = [Place(kind, namespace) for namespace in namespaces for kind in kinds if kind.resource.namespaced]
     places += [Place(kind) for kind in kinds if not kind.resource.namespaced]

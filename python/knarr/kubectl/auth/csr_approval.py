@@ -22,7 +22,7 @@ _ATTEMPTS: Final = 10
 _OPPOSITE: Final = {"Approved": "Denied", "Denied": "Approved"}
 
 
-def decision(verb: str, condition: str) -> Command:
+def decision_command(verb: str, condition: str) -> Command:
     """The command for a verb, such as `approve`, that adds a condition, such as `Approved`."""
     return Command(
         usage="NAME... | -f FILE",
@@ -40,7 +40,7 @@ def _decide(session: Session, line: Line, verb: str, condition: str) -> None:
     for place in _places(session, line):
         try:
             found = session.get(place.path())
-            _add(session, place, verb, condition)
+            _add_condition(session, place, verb, condition)
             show(found)
         except (ApiError, CommandError) as error:
             errors.append(error)
@@ -58,7 +58,7 @@ def _places(session: Session, line: Line) -> Iterator[Place]:
         yield Place(session.kind("certificatesigningrequests.certificates.k8s.io"), "", name)
 
 
-def _add(session: Session, place: Place, verb: str, condition: str) -> None:
+def _add_condition(session: Session, place: Place, verb: str, condition: str) -> None:
     """Add the condition, unless the request has it."""
     for attempt in range(_ATTEMPTS + 1):
         request = session.get(place.path())

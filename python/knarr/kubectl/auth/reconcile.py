@@ -26,7 +26,7 @@ class Change:
     protected: bool = False  # the object has opted out of reconciliation
 
 
-def reconciled(existing: Object | None, expected: Object, *, remove_extra: bool) -> Change:
+def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool) -> Change:
     """The change that makes `existing` cover `expected`. With `remove_extra`, everything else is removed."""
     is_role = "roleRef" not in expected
     name = "rules" if is_role else "subjects"
@@ -44,20 +44,20 @@ def reconciled(existing: Object | None, expected: Object, *, remove_extra: bool)
             merged[each] = given | (meta.get(each) or {})
     current = existing.get(name) or []
     if is_role:
-        missing = uncovered(current, wanted)
+        missing = uncovered_rules(current, wanted)
         both = expected.get("aggregationRule") and existing.get("aggregationRule")
-        extra = [] if both else uncovered(wanted, current)
+        extra = [] if both else uncovered_rules(wanted, current)
     else:
         missing, extra = _without(wanted, current), _without(current, wanted)
     changed = existing | {"metadata": merged}
     if missing or (extra and remove_extra):
         changed[name] = wanted if remove_extra else current + missing
     if is_role:
-        changed = _aggregated(changed, expected, remove_extra=remove_extra)
+        changed = _merge_aggregation(changed, expected, remove_extra=remove_extra)
     return Change(changed, "none" if changed == existing else "update", missing, extra, protected)
 
 
-def _aggregated(role: Object, expected: Object, *, remove_extra: bool) -> Object:
+def _merge_aggregation(role: Object, expected: Object, *, remove_extra: bool) -> Object:
     given = (expected.get("aggregationRule") or {}).get(_SELECTORS) or []
     current = (role.get("aggregationRule") or {}).get(_SELECTORS) or []
     if not expected.get("aggregationRule"):
@@ -79,13 +79,13 @@ def _without(items: Sequence[Object], others: Sequence[Object]) -> list[Object]:
 # ---- rules ----
 
 
-def uncovered(owned: Sequence[Object], wanted: Sequence[Object]) -> list[Object]:
+def uncovered_rules(owned: Sequence[Object], wanted: Sequence[Object]) -> list[Object]:
     """The parts of the wanted rules that the owned ones do not allow; each has one verb, and one resource or URL."""
-    parts = (part for rule in wanted for part in _parts(rule))
+    parts = (part for rule in wanted for part in _split_rule(rule))
     return [part for part in parts if not any(_covers(rule, part) for rule in owned)]
 
 
-def _parts(rule: Object) -> Iterator[Object]:
+def _split_rule(rule: Object) -> Iterator[Object]:
     for group in rule.get("apiGroups") or []:
         for resource in rule.get("resources") or []:
             for verb in rule["verbs"]:

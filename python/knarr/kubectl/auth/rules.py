@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from knarr.client.discovery import named
-from knarr.kubectl.errors import CommandError, Unprefixed
+from knarr.client.discovery import find_by_name
+from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
 
@@ -57,7 +57,7 @@ def targets(session: Session, flags: Flags) -> list[Target]:
         if word == "*":
             return [Target("*", "", "", known=False)]
         name, _, subresource = word.partition("/")
-        served = named(session.served, name) if not name.startswith("*") else None
+        served = find_by_name(session.served, name) if not name.startswith("*") else None
         resource, _, group = name.partition(".")
         if served is not None:
             resource, group = served.resource.plural, served.resource.group
@@ -81,7 +81,7 @@ def check(session: Session, allowed: Sequence[str], wanted: Iterable[Target]) ->
                 raise CommandError(f"can not perform '{verb}' on '{target.resource}' in group '{target.group}'")
         if not target.known and not special:
             where = f' in group "{target.group}"' if target.group else ""
-            raise Unprefixed(f'the server doesn\'t have a resource type "{target.resource}"{where}')
+            raise UnprefixedError(f'the server doesn\'t have a resource type "{target.resource}"{where}')
 
 
 def rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]) -> list[Object]:

@@ -10,7 +10,15 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource.builder import Item, documents, for_each
-from knarr.kubectl.resource.label_annotate import MARK, Changes, check, is_single, show_list, split, unversioned
+from knarr.kubectl.resource.label_annotate import (
+    METADATA_FLAGS,
+    Changes,
+    check,
+    is_single,
+    show_list,
+    split,
+    without_version,
+)
 from knarr.kubectl.resource.mutation import field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
@@ -38,7 +46,7 @@ def _annotate(session: Session, line: Line) -> None:
     params = query(flags)
 
     def work(item: Item) -> None:
-        old = unversioned(item.object) if flags.resource_version else item.object
+        old = without_version(item.object) if flags.resource_version else item.object
         show(session.patch(item.place.path(), "merge", merge(old, changed(old)), params))
 
     def work_offline(item: Object) -> None:
@@ -50,7 +58,7 @@ def _annotate(session: Session, line: Line) -> None:
 
     def changed(item: Object) -> Object:
         if not flags.overwrite:
-            _check_kept(item, changes.set)
+            _check_no_overwrite(item, changes.set)
         item = record_cause(session, item | {"metadata": dict(item["metadata"])})
         return changes.applied(item, "annotations", flags.resource_version)
 
@@ -63,7 +71,7 @@ def _annotate(session: Session, line: Line) -> None:
         for_each(session, line, work)
 
 
-def _check_kept(item: Object, new: dict[str, str]) -> None:
+def _check_no_overwrite(item: Object, new: dict[str, str]) -> None:
     have = item["metadata"].get("annotations") or {}
     kept = "; ".join(
         f"'{name}' already has a value ({have[name]})"
@@ -78,5 +86,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE -l SELECTOR | -f FILE) KEY=VALUE... KEY-... [flags]",
     help="Set annotations; KEY- removes one.",
     run=_annotate,
-    flags=(*MARK, field_manager("kubectl-annotate")),
+    flags=(*METADATA_FLAGS, field_manager("kubectl-annotate")),
 )

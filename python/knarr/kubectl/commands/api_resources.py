@@ -8,7 +8,7 @@ from knarr.client.discovery import Served
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import encoded
+from knarr.kubectl.printers.output import encode
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.session import Session
 
@@ -19,7 +19,7 @@ _HEAD: Final = ["NAME", "SHORTNAMES", "APIVERSION", "NAMESPACED", "KIND"]
 def _resources(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
-        raise line.misused(f"unexpected arguments: [{' '.join(line.words)}]")
+        raise line.usage_error(f"unexpected arguments: [{' '.join(line.words)}]")
     if flags.sort_by not in ("", "name", "kind"):
         raise CommandError("--sort-by accepts only name or kind")
     if flags.output not in _FORMATS:
@@ -39,7 +39,7 @@ def _resources(session: Session, line: Line) -> None:
             "groupVersion": "",
             "resources": list(map(_entry, found)),
         }
-        session.say(encoded(listed, flags.output, sort=False), end="")
+        session.say(encode(listed, flags.output, sort=False), end="")
         return
     wide = flags.output == "wide"
     rows = [] if flags.no_headers else [_HEAD + (["VERBS", "CATEGORIES"] if wide else [])]

@@ -9,7 +9,7 @@ from knarr.kubectl.session import Session
 
 def _versions(session: Session, line: Line) -> None:
     if line.words:
-        raise line.misused(f"unexpected arguments: [{' '.join(line.words)}]")
+        raise line.usage_error(f"unexpected arguments: [{' '.join(line.words)}]")
     session.say("\n".join(sorted({each.resource.api_version for each in session.served})))
 
 

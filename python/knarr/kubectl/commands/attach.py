@@ -13,7 +13,7 @@ from knarr.kubectl.workloads.pods import CONTAINER, lookup, pod_of, running_time
 def _attach(session: Session, line: Line) -> None:
     flags, words = line.flags, line.words
     if flags.pod_running_timeout <= 0:
-        raise line.misused("--pod-running-timeout must be higher than zero")
+        raise line.usage_error("--pod-running-timeout must be higher than zero")
     if not words:
         raise CommandError("at least 1 argument is required for attach")
     if len(words) > 2:

@@ -104,12 +104,12 @@ _SCRIPTS: Final = {"bash": _BASH, "fish": _FISH, "powershell": _POWERSHELL, "zsh
 
 def _completion(session: Session, line: Line) -> None:
     if not line.words:
-        raise line.misused("Shell not specified.")
+        raise line.usage_error("Shell not specified.")
     if len(line.words) > 1:
-        raise line.misused("Too many arguments. Expected only the shell type.")
+        raise line.usage_error("Too many arguments. Expected only the shell type.")
     script = _SCRIPTS.get(line.words[0])
     if script is None:
-        raise line.misused(f'Unsupported shell type "{line.words[0]}".')
+        raise line.usage_error(f'Unsupported shell type "{line.words[0]}".')
     session.say(script.replace("NAME", session.program), end="")
 
 

@@ -37,14 +37,14 @@ def parse(text: str) -> Spec:
     """`file`, `pod:file` or `namespace/pod:file`. Raises CommandError."""
     place, colon, path = text.partition(":")
     if not colon:
-        return Spec(_trimmed(text))
+        return Spec(_trim_path(text))
     namespace, slash, pod = place.rpartition("/")
     if not place or "/" in namespace:
         raise CommandError("filespec must match the canonical format: [[namespace/]pod:]file/path")
-    return Spec(_trimmed(path), pod, namespace if slash else "")
+    return Spec(_trim_path(path), pod, namespace if slash else "")
 
 
-def _trimmed(path: str) -> str:
+def _trim_path(path: str) -> str:
     return path[:-1] if path.endswith("/") and path != "/" else path
 
 

@@ -14,7 +14,14 @@ from knarr.kits.text.image_references import is_reference
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, open_failure
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.debug import PROFILES, Wanted, copied, ephemeral, may_lack_rights, node_pod
+from knarr.kubectl.generators.debug import (
+    PROFILES,
+    DebugOptions,
+    copy_pod,
+    ephemeral_container,
+    may_lack_rights,
+    node_pod,
+)
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY, attach_or_log
 from knarr.kubectl.resource.builder import FILENAME, Item
 from knarr.kubectl.resource.watch import states
@@ -28,16 +35,16 @@ _PULL_POLICIES: Final = ("", "Always", "IfNotPresent", "Never")
 
 def _debug(session: Session, line: Line) -> None:
     flags = line.flags
-    wanted = _wanted(flags, line.after_dash)
+    wanted = _parse_options(flags, line.after_dash)
     _check(session, line, wanted)
     for item in named_or_in_files(session, line.before_dash):
         kind = item.object["kind"]
         if kind == "Node":
-            pod, container = _on_node(session, wanted, item.place.name)
+            pod, container = _debug_node(session, wanted, item.place.name)
         elif kind == "Pod" and flags.copy_to:
-            pod, container = _copy(session, wanted, item)
+            pod, container = _debug_copy(session, wanted, item)
         elif kind == "Pod":
-            pod, container = _in_pod(session, wanted, item)
+            pod, container = _debug_in_pod(session, wanted, item)
         else:
             group_version = item.object["apiVersion"]
             raise CommandError(f'"{group_version}, Kind={kind}" not supported by debug')
@@ -50,10 +57,10 @@ def _debug(session: Session, line: Line) -> None:
 # ---- the command line ----
 
 
-def _wanted(flags: Flags, command: list[str]) -> Wanted:
+def _parse_options(flags: Flags, command: list[str]) -> DebugOptions:
     if flags.profile not in PROFILES:
         raise CommandError(f"unknown profile: {flags.profile}")
-    return Wanted(
+    return DebugOptions(
         profile=flags.profile,
         image=flags.image,
         command=command,
@@ -66,11 +73,11 @@ def _wanted(flags: Flags, command: list[str]) -> Wanted:
         keep=frozenset(name for name in _KEEP if getattr(flags, f"keep_{name}")),
         share_processes=flags.share_processes if flags.is_given("share-processes") else None,
         same_node=flags.same_node,
-        custom=_custom(flags.custom) if flags.custom else {},
+        custom=_read_custom_profile(flags.custom) if flags.custom else {},
     )
 
 
-def _custom(file: str) -> Object:
+def _read_custom_profile(file: str) -> Object:
     """The part of a container in the file of --custom. Raises CommandError."""
     try:
         fields: object = next(documents(Path(file).read_bytes()), {})
@@ -92,7 +99,7 @@ def _pairs(flag: str, given: Iterable[str]) -> dict[str, str]:
     return {name: value for name, _, value in (text.partition("=") for text in given)}
 
 
-def _check(session: Session, line: Line, wanted: Wanted) -> None:
+def _check(session: Session, line: Line, wanted: DebugOptions) -> None:
     """Validate the flags in the same order as kubectl."""
     flags = line.flags
     if flags.attach and not flags.image and not flags.container:
@@ -120,7 +127,7 @@ def _check(session: Session, line: Line, wanted: Wanted) -> None:
     if flags.target:
         if flags.copy_to:
             raise CommandError("--target is incompatible with --copy-to. Use --share-processes instead.")
-        _tell(
+        _notify(
             session,
             f'Targeting container "{flags.target}". If you don\'t see processes from this container it may be because '
             "the container runtime doesn't support this feature.",
@@ -137,10 +144,10 @@ def _check(session: Session, line: Line, wanted: Wanted) -> None:
 # ---- containers ----
 
 
-def _in_pod(session: Session, wanted: Wanted, item: Item) -> tuple[Place, str]:
+def _debug_in_pod(session: Session, wanted: DebugOptions, item: Item) -> tuple[Place, str]:
     name = session.flags.container or _new_name(session, item.object)
-    container = ephemeral(wanted, name, session.flags.target)
-    _warn_of_user(session, item.object, container)
+    container = ephemeral_container(wanted, name, session.flags.target)
+    _warn_if_not_root(session, item.object, container)
     # without its order, the server would put the new container first
     order = [{"name": each["name"]} for each in [*(item.object["spec"].get("ephemeralContainers") or []), container]]
     patch = {"spec": {"ephemeralContainers": [container], "$setElementOrder/ephemeralContainers": order}}
@@ -154,17 +161,17 @@ def _in_pod(session: Session, wanted: Wanted, item: Item) -> tuple[Place, str]:
     return item.place, name
 
 
-def _copy(session: Session, wanted: Wanted, item: Item) -> tuple[Place, str]:
+def _debug_copy(session: Session, wanted: DebugOptions, item: Item) -> tuple[Place, str]:
     flags = session.flags
     name = flags.container
     if not wanted.image and wanted.images and container_named(item.object, name) is None:
         name = ""  # only the images change
     elif not name:
         name = _new_name(session, item.object)
-    pod = copied(wanted, item.object, flags.copy_to, name)
+    pod = copy_pod(wanted, item.object, flags.copy_to, name)
     container = container_named(pod, name)
     if container is not None:
-        _warn_of_user(session, pod, container)
+        _warn_if_not_root(session, pod, container)
     place = Place(item.place.served, item.place.namespace)
     session.ask("POST", place.path(), body=pod)
     if flags.replace:
@@ -172,10 +179,10 @@ def _copy(session: Session, wanted: Wanted, item: Item) -> tuple[Place, str]:
     return Place(place.served, place.namespace, flags.copy_to), name
 
 
-def _on_node(session: Session, wanted: Wanted, node: str) -> tuple[Place, str]:
+def _debug_node(session: Session, wanted: DebugOptions, node: str) -> tuple[Place, str]:
     name = session.flags.container or "debugger"
     place = Place(session.kind("pods"), session.namespace, f"node-debugger-{node}-{_suffix()}")
-    _tell(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
+    _notify(session, f"Creating debugging pod {place.name} with container {name} on node {node}.")
     session.ask("POST", Place(place.served, place.namespace).path(), body=node_pod(wanted, node, place.name, name))
     return place, name
 
@@ -184,7 +191,7 @@ def _new_name(session: Session, pod: Object) -> str:
     name = f"debugger-{_suffix()}"
     while container_named(pod, name) is not None:
         name = f"debugger-{_suffix()}"
-    _tell(session, f"Defaulting debug container name to {name}.")
+    _notify(session, f"Defaulting debug container name to {name}.")
     return name
 
 
@@ -192,12 +199,12 @@ def _suffix() -> str:
     return "".join(random.choices(_LETTERS, k=5))
 
 
-def _tell(session: Session, text: str) -> None:
+def _notify(session: Session, text: str) -> None:
     if not session.flags.quiet:
         session.say(text)
 
 
-def _warn_of_user(session: Session, pod: Object, container: Object) -> None:
+def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
     if may_lack_rights(pod, container):
         session.warn(
             "Warning: Non-root user is configured for the entire target Pod, and some capabilities granted by debug "
@@ -212,11 +219,11 @@ def _wait(session: Session, place: Place, container: str) -> None:
     for pod in states(session, place):
         if pod is None:
             raise NotFound(404, "NotFound", f'pods "{place.name}" not found')
-        if _has_begun(session, pod, container, said):
+        if _has_started(session, pod, container, said):
             return
 
 
-def _has_begun(session: Session, pod: Object, container: str, said: set[str]) -> bool:
+def _has_started(session: Session, pod: Object, container: str, said: set[str]) -> bool:
     groups = ("initContainerStatuses", "containerStatuses", "ephemeralContainerStatuses")
     found = [status for group in groups for status in pod["status"].get(group) or [] if status["name"] == container]
     state = found[0]["state"] if found else {}

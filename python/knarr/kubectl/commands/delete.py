@@ -12,7 +12,7 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, FILES, SELECTOR
-from knarr.kubectl.resource.delete import DELETE, How, delete, targets, wait
+from knarr.kubectl.resource.delete import DELETE, DeleteOptions, delete, targets, wait
 from knarr.kubectl.session import Place, Session
 
 
@@ -29,7 +29,7 @@ def _delete(session: Session, line: Line) -> None:
         raise CommandError("setting 'all' parameter but found a non empty selector.")
     if flags.force and grace > 0:
         raise CommandError("--force and --grace-period greater than 0 cannot be specified together")
-    how = How.of(session, flags, grace)
+    how = DeleteOptions.of(session, flags, grace)
     if flags.force:
         session.warn(
             "Warning: Immediate deletion does not wait for confirmation that the running resource has been terminated. "
@@ -38,9 +38,9 @@ def _delete(session: Session, line: Line) -> None:
     errors: list[Exception] = []
     found: Iterator[tuple[Place, str]] = targets(session, line, errors)
     if flags.interactive:
-        found = iter(_confirmed(session, list(found)))
+        found = iter(_confirm(session, list(found)))
     if session.flags.namespace and not flags.all_namespaces:
-        found = _warned(session, found)
+        found = _warn_if_cluster_scoped(session, found)
     tried = delete(session, found, how, errors)
     selected = flags.all or flags.selector or flags.field_selector
     if flags.ignore_not_found or (selected and not flags.is_given("ignore-not-found")):
@@ -64,7 +64,7 @@ def _grace(flags: Flags) -> int:
     return grace or 1
 
 
-def _confirmed(session: Session, found: list[tuple[Place, str]]) -> list[tuple[Place, str]]:
+def _confirm(session: Session, found: list[tuple[Place, str]]) -> list[tuple[Place, str]]:
     if not found:
         return found
     session.say(f"You are about to delete the following {len(found)} resource(s):")
@@ -78,7 +78,7 @@ def _confirmed(session: Session, found: list[tuple[Place, str]]) -> list[tuple[P
     raise Exit(0)
 
 
-def _warned(session: Session, found: Iterator[tuple[Place, str]]) -> Iterator[tuple[Place, str]]:
+def _warn_if_cluster_scoped(session: Session, found: Iterator[tuple[Place, str]]) -> Iterator[tuple[Place, str]]:
     """Warn when the first object that is in no namespace is about to be deleted."""
     warned = False
     for place, source in found:

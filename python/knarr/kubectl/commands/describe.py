@@ -9,7 +9,7 @@ from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
-from knarr.kubectl.describe.describing import describe, readable
+from knarr.kubectl.describe.describing import describe, in_supported_version
 from knarr.kubectl.describe.pods import events_of_missing
 from knarr.kubectl.errors import CommandError, raise_all, text
 from knarr.kubectl.flags import Flag, Line
@@ -43,32 +43,32 @@ def _describe(session: Session, line: Line) -> None:
 
 def _descriptions(session: Session, line: Line, target: Place | Item) -> list[Callable[[], str]]:
     """One function per object that returns its description, or raises that object's error."""
-    place = readable(session, target.place if isinstance(target, Item) else target)
+    place = in_supported_version(session, target.place if isinstance(target, Item) else target)
     try:
-        return [partial(_described, session, item) for item in fetch(session, place, line.flags)]
+        return [partial(_describe_item, session, item) for item in fetch(session, place, line.flags)]
     except NotFound as error:
         if len(line.words) == 2 and not any(sign in word for word in line.words for sign in "/,"):
-            return [partial(_prefixed, session, place, error)]
-        return [partial(_missing, session, target, error)]
+            return [partial(_describe_by_prefix, session, place, error)]
+        return [partial(_describe_missing, session, target, error)]
     except ApiError as error:
-        return [partial(_missing, session, place, error)]
+        return [partial(_describe_missing, session, place, error)]
 
 
-def _described(session: Session, item: Item) -> str:
+def _describe_item(session: Session, item: Item) -> str:
     flags = session.flags
     return describe(session, item.place, item.object, with_events=flags.show_events, chunk=flags.chunk_size)
 
 
-def _prefixed(session: Session, place: Place, error: NotFound) -> str:
+def _describe_by_prefix(session: Session, place: Place, error: NotFound) -> str:
     """`describe pods web`: the pods whose names begin with `web`, if none has that name."""
     items = fetch(session, replace(place, name=""), session.flags)
-    found = [_described(session, item) for item in items if item.place.name.startswith(place.name)]
+    found = [_describe_item(session, item) for item in items if item.place.name.startswith(place.name)]
     if not found:
         raise error
     return "".join(f"{each}\n" for each in found)
 
 
-def _missing(session: Session, target: Place | Item, error: ApiError) -> str:
+def _describe_missing(session: Session, target: Place | Item, error: ApiError) -> str:
     """Events outlive their pod, and tell what became of it."""
     if isinstance(error, NotFound) and isinstance(target, Item) and session.flags.show_events:
         said = events_of_missing(session, target.object, error)

@@ -21,13 +21,13 @@ from knarr.client.kubeconfig import ConfigError
 from knarr.codec import yaml_dump
 from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, manager
 from knarr.kubectl.apply.patcher import Update
-from knarr.kubectl.apply.prune import PRUNE, allowed, stale
+from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, Exit, text
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import shown
+from knarr.kubectl.printers.output import hide_managed_fields
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
-from knarr.kubectl.resource.mutation import field_manager, unannotated
+from knarr.kubectl.resource.mutation import field_manager, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 4
@@ -52,12 +52,12 @@ def _write(session: Session, line: Line, live: Path, merged: Path) -> None:
     """Write both states of each object."""
     flags = line.flags
     if line.words:
-        raise line.misused(f"Unexpected args: [{' '.join(line.words)}]")
+        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
     if not flags.filename:
         raise CommandError("must specify one of -f and -k")
     if flags.force_conflicts and not flags.server_side:
         raise CommandError("--force-conflicts only works with --server-side")
-    kinds = allowed(session, flags.prune_allowlist) if flags.prune else []
+    kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     params = {"dryRun": "All", "fieldManager": manager(flags)}
     namespaces, uids = set(), set()
     for item in manifests(session, flags):
@@ -68,13 +68,13 @@ def _write(session: Session, line: Line, live: Path, merged: Path) -> None:
                 said = f"Detected changes to resource {item.place.name} which is currently being deleted."
                 session.warn(f"Warning: {said}")
         namespaces |= {item.place.namespace} - {""}
-        before, after = (shown(each, flags) if each else {} for each in (old, new))
+        before, after = (hide_managed_fields(each, flags) if each else {} for each in (old, new))
         if new.get("kind") == "Secret" and new.get("apiVersion") == "v1":
-            before, after = masked(before, after)
+            before, after = mask_secret(before, after)
         _save(live, item.place, before)
         _save(merged, item.place, after)
     if flags.prune:
-        for item in stale(session, kinds, sorted(namespaces), uids):
+        for item in find_stale(session, kinds, sorted(namespaces), uids):
             _save(live, item.place, item.object)
 
 
@@ -96,7 +96,7 @@ def _states(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Ob
             if not live:
                 path = place.served.resource.path(place.namespace)
                 return live, session.ask("POST", path, params, item.object)
-            update = Update(session, place, unannotated(item.object), params)
+            update = Update(session, place, without_last_applied(item.object), params)
             return live, update.send(live, locked=not last)
         except Conflict:
             if last:
@@ -104,7 +104,7 @@ def _states(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Ob
     raise AssertionError("the last attempt returns or raises")
 
 
-def masked(old: Object, new: Object) -> tuple[Object, Object]:
+def mask_secret(old: Object, new: Object) -> tuple[Object, Object]:
     """Both states of a Secret, without its data. One can still see which values differ."""
     before, after = old.get("data") or {}, new.get("data") or {}
     different = {name for name in before if name in after and before[name] != after[name]}

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from knarr.client.drain import Options, is_overdue, judge, remove
+from knarr.client.drain import Options, check_pod, is_overdue, remove
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
-from knarr.kubectl.drain.nodes import mark, nodes, say
-from knarr.kubectl.errors import CommandError, Several
+from knarr.kubectl.drain.nodes import nodes, print_result, set_schedulability
+from knarr.kubectl.errors import AggregateError, CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, dry_run
 from knarr.kubectl.resource.builder import SELECTOR, pages
@@ -21,26 +21,26 @@ def _drain(session: Session, line: Line) -> None:
     except ValueError:
         raise CommandError("--pod-selector=<pod_selector> must be a valid label selector") from None
     found = nodes(session, line)
-    mark(session, found, unschedulable=True)
+    set_schedulability(session, found, unschedulable=True)
     failed: list[str] = []
     errors: list[Exception] = []
     for place, node, _ in found:
-        if wrong := _empty(session, place.name, flags):
-            why = f"due to error: {_said(wrong)}, continuing command..."
+        if wrong := _drain_node(session, place.name, flags):
+            why = f"due to error: {_join_errors(wrong)}, continuing command..."
             session.warn(f'error: unable to drain node "{place.name}" {why}')
             failed.append(place.name)
             errors += wrong
         else:
-            say(session, node, "drained")
+            print_result(session, node, "drained")
     if failed:
         session.warn("\n ".join(["There are pending nodes to be drained:", *failed]))
-        raise Several(errors)
+        raise AggregateError(errors)
 
 
-def _empty(session: Session, node: str, flags: Flags) -> list[Exception]:
+def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
     """Remove the pods of a node. Returns the errors."""
     try:
-        pods, warnings, errors = _choose(session, node, flags)
+        pods, warnings, errors = _select_pods(session, node, flags)
     except ApiError as error:
         return [error]
     if errors:
@@ -58,14 +58,14 @@ def _empty(session: Session, node: str, flags: Flags) -> list[Exception]:
 
     failures = session.finish(removed())
     if failures:
-        pending, _, _ = _choose(session, node, flags)
+        pending, _, _ = _select_pods(session, node, flags)
         if pending:
-            session.warn(f'There are pending pods in node "{node}" when an error occurred: {_said(failures)}')
+            session.warn(f'There are pending pods in node "{node}" when an error occurred: {_join_errors(failures)}')
             session.warn("\n".join(f"pod/{pod['metadata']['name']}" for pod in pending))
     return failures
 
 
-def _choose(session: Session, node: str, flags: Flags) -> tuple[list[Object], list[str], list[str]]:
+def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object], list[str], list[str]]:
     """The pods to remove, the warnings, and the errors. Raises ApiError."""
     query = {"fieldSelector": f"spec.nodeName={node}", "labelSelector": flags.pod_selector}
     lists = pages(session, Place(session.kind("pods")), flags, **query)
@@ -74,12 +74,12 @@ def _choose(session: Session, node: str, flags: Flags) -> tuple[list[Object], li
     warnings: dict[str, list[str]] = {}
     errors: dict[str, list[str]] = {}
     for pod in (pod for page in lists for pod in page["items"] or [] if not is_overdue(pod, options)):
-        found = session.finish(judge(session.http, pod, options))
+        found = session.finish(check_pod(session.http, pod, options))
         chosen += [pod] if found.remove else []
         for said, messages in ((found.warning, warnings), (found.error, errors)):
             if said:
                 messages.setdefault(said, []).append(_name(pod))
-    return chosen, _listed(warnings), _listed(errors)
+    return chosen, _format_messages(warnings), _format_messages(errors)
 
 
 def _options(flags: Flags) -> Options:
@@ -95,7 +95,7 @@ def _options(flags: Flags) -> Options:
     )
 
 
-def _listed(messages: dict[str, list[str]]) -> list[str]:
+def _format_messages(messages: dict[str, list[str]]) -> list[str]:
     return [f"{said}: {', '.join(pods)}" for said, pods in messages.items()]
 
 
@@ -103,7 +103,7 @@ def _name(pod: Object) -> str:
     return f"{pod['metadata']['namespace']}/{pod['metadata']['name']}"
 
 
-def _said(errors: list[Exception]) -> str:
+def _join_errors(errors: list[Exception]) -> str:
     texts = list(dict.fromkeys(map(str, errors)))
     return texts[0] if len(texts) == 1 else f"[{', '.join(texts)}]"
 

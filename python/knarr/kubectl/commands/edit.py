@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-from knarr.kubectl.apply.create_patch import same
-from knarr.kubectl.apply.patcher import change
+from knarr.kubectl.apply.create_patch import json_equal
+from knarr.kubectl.apply.patcher import two_way_patch
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, Item, for_each
-from knarr.kubectl.resource.editor import CHANGED, LINE_ENDINGS, edit, without_managed_fields
+from knarr.kubectl.resource.editor import IDENTITY_CHANGED, LINE_ENDINGS, edit, without_managed_fields
 from knarr.kubectl.resource.mutation import (
     RECORD,
     SAVE_CONFIG,
     SUBRESOURCE,
     VALIDATE,
-    compact,
+    compact_json,
     field_manager,
     query,
     record_cause,
@@ -33,13 +33,13 @@ def _edit(session: Session, line: Line) -> None:
         old = without_managed_fields(item.object)
         if flags.save_config:
             new = with_configuration(new)
-        if same(old, new):
+        if json_equal(old, new):
             return printer(session, "skipped")(new)
-        how, patch = change(item.place, old, record_cause(session, new))
+        how, patch = two_way_patch(item.place, old, record_cause(session, new))
         if "apiVersion" in patch or "kind" in patch or "name" in (patch.get("metadata") or {}):
-            raise CommandError(CHANGED)
+            raise CommandError(IDENTITY_CHANGED)
         if flags.output_patch:
-            session.say(f"Patch: {compact(patch)}")
+            session.say(f"Patch: {compact_json(patch)}")
         printer(session, "edited")(session.patch(item.place.path(flags.subresource), how, patch, params))
 
     for_each(session, line, items.append, lists=True)

@@ -10,10 +10,10 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.describe.values import age
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, Printer, formatted, items_of
+from knarr.kubectl.printers.output import PRINT, Printer, format_printer, items_of
 from knarr.kubectl.printers.pdqsort import pdqsorted
-from knarr.kubectl.printers.tabwriter import Table, visible
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, pages, typed
+from knarr.kubectl.printers.tabwriter import Table, escape_controls
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, pages, with_type_meta
 from knarr.kubectl.session import Object, Place, Session
 
 _PAGE = 500
@@ -24,13 +24,13 @@ def _events(session: Session, line: Line) -> None:
     if any(name.lower() not in ("normal", "warning") for name in flags.types):
         raise CommandError("valid --types are Normal or Warning")
     about = _selector(session, flags.for_) if flags.for_ else ""
-    show = formatted(session, flags.output, sort=False) if flags.output else _table(session)
+    show = format_printer(session, flags.output, sort=False) if flags.output else _table(session)
     place = Place(session.kind("events.v1"), "" if flags.all_namespaces else session.namespace)
     if flags.watch:
         return _watch(session, place, about, show)
     found: list[Object] = []
     for page in pages(session, place, flags, fieldSelector=about):
-        found += [typed(each, page) for each in page["items"] or [] if _is_wanted(session, each)]
+        found += [with_type_meta(each, page) for each in page["items"] or [] if _is_wanted(session, each)]
     if not found:
         session.warn(
             "No events found." if flags.all_namespaces else f"No events found in {session.namespace} namespace."
@@ -87,10 +87,10 @@ def _row(event: Object, *, with_namespace: bool) -> list[str]:
     about = event["involvedObject"]
     subject = f"{about.get('kind', '')}/{about.get('name', '')}"
     cells = [event.get("type", ""), event.get("reason", ""), subject, (event.get("message") or "").strip()]
-    return [event["metadata"]["namespace"]] * with_namespace + [_seen(event), *map(visible, cells)]
+    return [event["metadata"]["namespace"]] * with_namespace + [_last_seen(event), *map(escape_controls, cells)]
 
 
-def _seen(event: Object) -> str:
+def _last_seen(event: Object) -> str:
     """`5s`, or `5s (x3 over 2m)`"""
     first = age(event.get("eventTime") or event.get("firstTimestamp"))
     series = event.get("series")

@@ -14,9 +14,9 @@ from knarr.kubectl.workloads.pods import CONTAINER, container_to_use, named_or_i
 def _exec(session: Session, line: Line) -> None:
     flags = line.flags
     if line.dash is None and len(line.words) > 1:
-        raise line.misused("exec [POD] [COMMAND] is not supported anymore. Use exec [POD] -- [COMMAND] instead")
+        raise line.usage_error("exec [POD] [COMMAND] is not supported anymore. Use exec [POD] -- [COMMAND] instead")
     if flags.pod_running_timeout <= 0:
-        raise line.misused("--pod-running-timeout must be higher than zero")
+        raise line.usage_error("--pod-running-timeout must be higher than zero")
     if not line.before_dash and not flags.filename:
         raise CommandError("pod, type/name or --filename must be specified")
     if not line.after_dash:

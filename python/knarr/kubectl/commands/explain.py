@@ -12,7 +12,7 @@ from knarr.kubectl.explain.openapi_v3 import Explainer, find
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
 
-_OLD: Final = "plaintext-openapiv2"
+_OPENAPI_V2_FORMAT: Final = "plaintext-openapiv2"
 
 
 def _explain(session: Session, line: Line) -> None:
@@ -22,16 +22,16 @@ def _explain(session: Session, line: Line) -> None:
         raise CommandError(f"You must specify the type of resource to explain. {listing}\n")
     if len(line.words) > 1:
         raise CommandError("We accept only this format: explain RESOURCE\n")
-    if flags.output not in ("plaintext", _OLD):
+    if flags.output not in ("plaintext", _OPENAPI_V2_FORMAT):
         raise CommandError(f"unrecognized format: {flags.output}")
-    served, path = _parsed(session, line.words[0].removesuffix("."))
+    served, path = _parse_field_path(session, line.words[0].removesuffix("."))
     group, version, kind = served.resource.group, served.resource.version, served.resource.kind
     if flags.api_version:
         group, _, version = flags.api_version.rpartition("/")
-    if flags.output == _OLD:
-        from knarr.kubectl.explain.openapi_v2 import OldExplainer
+    if flags.output == _OPENAPI_V2_FORMAT:
+        from knarr.kubectl.explain.openapi_v2 import V2Explainer
 
-        old = OldExplainer(session.get("/openapi/v2"), recursive=flags.recursive)
+        old = V2Explainer(session.get("/openapi/v2"), recursive=flags.recursive)
         session.say(old.text(group, version, kind, path), end="")
         return
     wanted = f"{group}/{version}, Resource={served.resource.plural}"
@@ -49,7 +49,7 @@ def _explain(session: Session, line: Line) -> None:
     session.say(text)
 
 
-def _parsed(session: Session, text: str) -> tuple[Served, list[str]]:
+def _parse_field_path(session: Session, text: str) -> tuple[Served, list[str]]:
     """`pods.spec`, or with a group: `deployments.apps.spec`."""
     word, *path = text.split(".")
     found = [each for each in session.served if word.lower() in each.names and each.preferred]

@@ -9,7 +9,7 @@ from knarr.client.resources import SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import OVERRIDES, create, draft, metadata, number_or_name, overridden, pairs
+from knarr.kubectl.generators.objects import OVERRIDES, apply_overrides, create, draft, metadata, number_or_name, pairs
 from knarr.kubectl.printers.output import DRY_RUN, PRINT
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.mutation import RECORD, SAVE_CONFIG, field_manager
@@ -32,7 +32,7 @@ def _expose(session: Session, line: Line) -> None:
         resource = item.place.served.resource
         if (resource.group, resource.kind) not in _KINDS:
             raise CommandError(f"cannot expose a {'.'.join(filter(None, (resource.kind, resource.group)))}")
-        service = overridden(_service(session, flags, item.object), flags)
+        service = apply_overrides(_service(session, flags, item.object), flags)
         create(session, SERVICES, service, done="exposed")
 
     # here, --selector is the service's
@@ -40,7 +40,7 @@ def _expose(session: Session, line: Line) -> None:
 
 
 def _service(session: Session, flags: Flags, item: Object) -> Object:
-    selector = pairs(flags.selector) if flags.selector else selected(item)
+    selector = pairs(flags.selector) if flags.selector else pod_selector(item)
     ports = [flags.port] if flags.port else list(protocols(item))
     if not ports and flags.cluster_ip != "None":
         raise CommandError("couldn't find port via --port flag or introspection")
@@ -65,7 +65,7 @@ def _service(session: Session, flags: Flags, item: Object) -> Object:
     return draft(session, SERVICES, made_meta, spec=spec, status={"loadBalancer": {}})
 
 
-def selected(item: Object) -> dict[str, str]:
+def pod_selector(item: Object) -> dict[str, str]:
     """The labels by which a service finds the pods of an object. Raises CommandError."""
     why = "couldn't retrieve selectors via --selector flag or introspection: "
     kind, spec = item["kind"], item["spec"]

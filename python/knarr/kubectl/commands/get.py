@@ -13,7 +13,7 @@ from knarr.client.wire import each
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, Printer, formatted
+from knarr.kubectl.printers.output import PRINT, Printer, format_printer
 from knarr.kubectl.printers.table import Rows, as_table
 from knarr.kubectl.resource.builder import (
     ALL_NAMESPACES,
@@ -24,7 +24,7 @@ from knarr.kubectl.resource.builder import (
     find,
     get,
     pages,
-    typed,
+    with_type_meta,
 )
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
@@ -34,7 +34,7 @@ _FORMATS: Final = (
 )
 _PAGE: Final = 500
 
-Answers = list[tuple[Place, Object]]
+Responses = list[tuple[Place, Object]]
 
 
 def _get(session: Session, line: Line) -> None:
@@ -62,11 +62,13 @@ def _get(session: Session, line: Line) -> None:
 
         watch(session, flags, targets, show)
     elif show is None:
-        _tables(session, targets)
+        _print_tables(session, targets)
     else:
         file = flags.filename[0] if len(flags.filename) == 1 else ""
         one_file = bool(file) and file != "-" and not Path(file).is_dir()
-        _objects(session, targets, show, single=one_file or (len(targets) == 1 and bool(targets[0].name) and not file))
+        _print_objects(
+            session, targets, show, single=one_file or (len(targets) == 1 and bool(targets[0].name) and not file)
+        )
 
 
 def _printer(session: Session) -> Printer | None:
@@ -78,7 +80,7 @@ def _printer(session: Session) -> Printer | None:
         from knarr.kubectl.printers.custom_columns import columns
 
         return columns(session, flags.output)
-    return formatted(session, flags.output or "go-template", _FORMATS)
+    return format_printer(session, flags.output or "go-template", _FORMATS)
 
 
 def _raw(session: Session, line: Line) -> None:
@@ -97,10 +99,10 @@ def _raw(session: Session, line: Line) -> None:
         sys.stdout.buffer.write(chunk)
 
 
-def _tables(session: Session, targets: Sequence[Place]) -> None:
+def _print_tables(session: Session, targets: Sequence[Place]) -> None:
     """Fetch everything first, because names are prefixed with their kind if there are several kinds."""
     flags = session.flags
-    responses, errors = _found(session, targets, accept=TABLE if flags.server_print else JSON)
+    responses, errors = _fetch_all(session, targets, accept=TABLE if flags.server_print else JSON)
     found = [(target, as_table(response)) for target, response in responses]
     several = len({target.served for target, _ in found}) > 1
     if flags.sort_by:
@@ -120,12 +122,12 @@ def _tables(session: Session, targets: Sequence[Place]) -> None:
     raise_all(errors)
 
 
-def _found(session: Session, targets: Sequence[Place], *, accept: str) -> tuple[Answers, list[Exception]]:
+def _fetch_all(session: Session, targets: Sequence[Place], *, accept: str) -> tuple[Responses, list[Exception]]:
     """The server's responses for all targets, one for each page, and the errors."""
     flags = session.flags
     # the server's tables have only the metadata of objects, and a list must be complete before it is sorted
     query = {"includeObject": "Object", "limit": ""} if flags.sort_by else {}
-    found: Answers = []
+    found: Responses = []
     errors: list[Exception] = []
     for target in targets:
         try:
@@ -140,15 +142,15 @@ def _found(session: Session, targets: Sequence[Place], *, accept: str) -> tuple[
     return found, errors
 
 
-def _objects(session: Session, targets: Sequence[Place], show: Printer, *, single: bool) -> None:
+def _print_objects(session: Session, targets: Sequence[Place], show: Printer, *, single: bool) -> None:
     """single: the command line names one object, which is printed as such; everything else is a List."""
     flags = session.flags
-    found, errors = _found(session, targets, accept=JSON)
+    found, errors = _fetch_all(session, targets, accept=JSON)
     if single and errors:
         raise errors[0]
     items: list[Object] = []
     for target, answer in found:
-        items += [answer] if target.name else [typed(item, answer) for item in answer["items"] or []]
+        items += [answer] if target.name else [with_type_meta(item, answer) for item in answer["items"] or []]
     if single and len(items) == 1:
         show(items[0])
     elif items or not flags.ignore_not_found:

@@ -11,8 +11,16 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource.builder import Item, documents, for_each
-from knarr.kubectl.resource.label_annotate import MARK, Changes, check, is_single, show_list, split, unversioned
-from knarr.kubectl.resource.mutation import compact, field_manager, query, record_cause
+from knarr.kubectl.resource.label_annotate import (
+    METADATA_FLAGS,
+    Changes,
+    check,
+    is_single,
+    show_list,
+    split,
+    without_version,
+)
+from knarr.kubectl.resource.mutation import compact_json, field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
 _VALUE: Final = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?"
@@ -38,20 +46,20 @@ def _label(session: Session, line: Line) -> None:
             if name not in labels:
                 session.say(f'label "{name}" not found.')
         session.patch(item.place.path(), "merge", merge(old, new), params)
-        printer(session, _said(old, new, overwrite=flags.overwrite))(new)
+        printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
     def work_offline(item: Object) -> None:
         old, new = changed(item)
         if flags.list:
             show_list(session, new, new["metadata"]["labels"].items(), "labels", single=single)
         else:
-            printer(session, _said(old, new, overwrite=flags.overwrite))(new)
+            printer(session, _operation_name(old, new, overwrite=flags.overwrite))(new)
 
     def changed(item: Object) -> tuple[Object, Object]:
         if not flags.overwrite:
-            _check_kept(item, changes.set)
+            _check_no_overwrite(item, changes.set)
         if flags.resource_version:
-            item = unversioned(item)
+            item = without_version(item)
         return item, record_cause(session, changes.applied(item, "labels", flags.resource_version))
 
     if flags.local:
@@ -71,7 +79,7 @@ def _changes(words: list[str]) -> Changes:
         name, _, value = word.partition("=")
         if "=" in value:
             raise CommandError(f"invalid label spec: {word}")
-        wrong = _wrong(value)
+        wrong = _value_errors(value)
         if wrong:
             raise CommandError(f'invalid label value: "{word}": {";".join(wrong)}')
         changes.set[name] = value
@@ -80,7 +88,7 @@ def _changes(words: list[str]) -> Changes:
     return changes
 
 
-def _wrong(value: str) -> list[str]:
+def _value_errors(value: str) -> list[str]:
     wrong = [f"must be no more than {_LENGTH} characters"] if len(value) > _LENGTH else []
     if not re.fullmatch(_VALUE, value):
         wrong.append(
@@ -91,7 +99,7 @@ def _wrong(value: str) -> list[str]:
     return wrong
 
 
-def _check_kept(item: Object, new: dict[str, str]) -> None:
+def _check_no_overwrite(item: Object, new: dict[str, str]) -> None:
     labels = item["metadata"].get("labels") or {}
     raise_all(
         [
@@ -102,8 +110,8 @@ def _check_kept(item: Object, new: dict[str, str]) -> None:
     )
 
 
-def _said(old: Object, new: Object, *, overwrite: bool) -> str:
-    before, after = compact(old), compact(new)
+def _operation_name(old: Object, new: Object, *, overwrite: bool) -> str:
+    before, after = compact_json(old), compact_json(new)
     if before == after:
         return "not labeled"
     return "unlabeled" if not overwrite and len(after) < len(before) else "labeled"
@@ -113,5 +121,5 @@ COMMAND = Command(
     usage="(TYPE NAME | TYPE -l SELECTOR | -f FILE) KEY=VALUE... KEY-... [flags]",
     help="Set labels; KEY- removes one.",
     run=_label,
-    flags=(*MARK, field_manager("kubectl-label")),
+    flags=(*METADATA_FLAGS, field_manager("kubectl-label")),
 )

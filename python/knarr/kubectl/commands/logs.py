@@ -40,17 +40,17 @@ def _logs(session: Session, line: Line) -> None:
         return run_search(session, line)
     if len(words) > 2 or (not words and not flags.selector):
         needed = "POD or TYPE/NAME is a required argument for the logs command"
-        raise line.misused(f"expected '{_USAGE}'.\n{needed}")
+        raise line.usage_error(f"expected '{_USAGE}'.\n{needed}")
     if len(words) == 1 and flags.selector:
-        raise line.misused("only a selector (-l) or a POD name is allowed")
+        raise line.usage_error("only a selector (-l) or a POD name is allowed")
     if flags.pod_running_timeout <= 0:
         raise CommandError("--pod-running-timeout must be higher than zero")
     params = _params(flags)
     item = None if flags.selector else _lookup(session, words[0])
     container = words[1] if len(words) == 2 else flags.container
     _check(flags, words, container)
-    found = _selected(session, flags.selector) if item is None else _pods(session, item, flags)
-    logs = [log for pod in found for log in _of_pod(session, pod, container, params)]
+    found = _select_pods(session, flags.selector) if item is None else _pods(session, item, flags)
+    logs = [log for pod in found for log in _pod_logs(session, pod, container, params)]
     together = flags.follow and len(logs) > 1
     if together and len(logs) > flags.max_log_requests:
         raise CommandError(
@@ -59,10 +59,10 @@ def _logs(session: Session, line: Line) -> None:
         )
     try:
         if not together:
-            return _in_turn(session, logs, flags.ignore_errors)
+            return _print_sequentially(session, logs, flags.ignore_errors)
         import asyncio
 
-        asyncio.run(_together(session, logs, flags.ignore_errors))
+        asyncio.run(_print_concurrently(session, logs, flags.ignore_errors))
     except KeyboardInterrupt:
         raise Exit(1) from None  # as kubectl does, but only here
 
@@ -118,7 +118,7 @@ def _lookup(session: Session, word: str) -> Item:
         raise CommandError(f"error from server (NotFound): {why}") from None
 
 
-def _selected(session: Session, selector: str) -> list[Object]:
+def _select_pods(session: Session, selector: str) -> list[Object]:
     place = Place(session.kind("pods"), session.namespace)
     found: list[Object] = session.get(place.path(), {"labelSelector": selector})["items"]
     if not found:
@@ -137,12 +137,12 @@ def _pods(session: Session, item: Item, flags: Flags) -> list[Object]:
     return found[:1]
 
 
-def _of_pod(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[Log]:
+def _pod_logs(session: Session, pod: Object, container: str, params: dict[str, str]) -> Iterator[Log]:
     flags, name = session.flags, pod["metadata"]["name"]
     if flags.all_containers:
         names = [found["name"] for kind in _ORDER for found in pod["spec"].get(kind) or []]
     else:
-        names = [container or _default(session, pod)]
+        names = [container or _default_container(session, pod)]
     for chosen in names:
         if container_named(pod, chosen) is None:
             raise CommandError(f"container {chosen} is not valid for pod {name}")
@@ -151,7 +151,7 @@ def _of_pod(session: Session, pod: Object, container: str, params: dict[str, str
         yield Log(place.path("log"), {"container": chosen, **params}, prefix.encode())
 
 
-def _default(session: Session, pod: Object) -> str:
+def _default_container(session: Session, pod: Object) -> str:
     preferred: str = (pod["metadata"].get("annotations") or {}).get(DEFAULT_CONTAINER) or ""
     if preferred and container_named(pod, preferred):
         return preferred
@@ -188,14 +188,14 @@ class _Printer:
         return False
 
 
-def _in_turn(session: Session, logs: list[Log], ignore_errors: bool) -> None:
+def _print_sequentially(session: Session, logs: list[Log], ignore_errors: bool) -> None:
     for log in logs:
         with _Printer(log, ignore_errors=ignore_errors) as printer:
             for chunk in each(session.http.stream(log.path, params=log.params, accept="*/*")):
                 printer.add(chunk)
 
 
-async def _together(session: Session, logs: list[Log], ignore_errors: bool) -> None:
+async def _print_concurrently(session: Session, logs: list[Log], ignore_errors: bool) -> None:
     import asyncio
 
     async def follow(http: HttpClient, log: Log) -> None:

@@ -9,13 +9,13 @@ from knarr.client.http import PATCH_TYPES
 from knarr.codec import JsonError, YamlError, json_loads
 from knarr.files.documents import documents as documents_in
 from knarr.files.documents import to_utf8
-from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, open_failure, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import FILES, Item, documents, for_each, manifests
-from knarr.kubectl.resource.local_patch import patched
+from knarr.kubectl.resource.local_patch import patch_locally
 from knarr.kubectl.resource.mutation import RECORD, SUBRESOURCE, field_manager, patch_cause, query
 from knarr.kubectl.session import Object, Session
 
@@ -42,13 +42,13 @@ def _patch(session: Session, line: Line) -> None:
         show(item.object, patch_cause(session, item.place, params) or result)
 
     def work_locally(item: Object) -> None:
-        show(item, _locally(item, how, body))
+        show(item, _patch_locally(item, how, body))
 
     def show(old: Object, new: Object) -> None:
         if flags.output or flags.template:
             printer(session, "")(new)
         else:  # unlike other commands, this one does not mention a dry run
-            session.say(f"{name_of(new)} patched" + (" (no change)" if same(old, new) else ""))
+            session.say(f"{name_of(new)} patched" + (" (no change)" if json_equal(old, new) else ""))
 
     if flags.local:
         for _, item in documents(session, flags):
@@ -95,9 +95,9 @@ def _body(session: Session, flags: Flags) -> Any:
         raise CommandError(f'unable to parse "{flags.patch}": {error}') from None
 
 
-def _locally(item: Object, how: str, body: Any) -> Object:
+def _patch_locally(item: Object, how: str, body: Any) -> Object:
     try:
-        return patched(item, json_loads(body) if isinstance(body, bytes) else body, how)
+        return patch_locally(item, json_loads(body) if isinstance(body, bytes) else body, how)
     except JsonError as error:
         raise CommandError(str(error)) from None
 

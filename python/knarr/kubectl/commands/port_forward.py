@@ -14,7 +14,7 @@ from knarr.client.forward import Forwarder, check_access, listen
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.remote.ports import Port, addresses, forwarded
+from knarr.kubectl.remote.ports import Port, addresses, parse_ports
 from knarr.kubectl.remote.streams import put
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.pods import lookup, pod_of, running_timeout
@@ -28,12 +28,12 @@ class _Listener(NamedTuple):
 def _port_forward(session: Session, line: Line) -> None:
     flags, words = line.flags, line.words
     if len(words) < 2:
-        raise line.misused("TYPE/NAME and list of ports are required for port-forward")
+        raise line.usage_error("TYPE/NAME and list of ports are required for port-forward")
     if flags.pod_running_timeout <= 0:
-        raise line.misused("--pod-running-timeout must be higher than zero")
+        raise line.usage_error("--pod-running-timeout must be higher than zero")
     item = lookup(session, words[0])
     pod = pod_of(session, item, flags.pod_running_timeout)
-    ports = forwarded(words[1:], item.object, pod.object)
+    ports = parse_ports(words[1:], item.object, pod.object)
     phase = pod.object["status"].get("phase")
     if phase != "Running":
         raise CommandError(f"unable to forward port because pod is not running. Current status={phase}")

@@ -9,7 +9,7 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, Item, manifests
-from knarr.kubectl.resource.delete import DELETE, How, delete, wait
+from knarr.kubectl.resource.delete import DELETE, DeleteOptions, delete, wait
 from knarr.kubectl.resource.mutation import (
     RECORD,
     SAVE_CONFIG,
@@ -17,12 +17,12 @@ from knarr.kubectl.resource.mutation import (
     VALIDATE,
     field_manager,
     query,
-    saved,
-    sourced,
+    with_saved_config,
+    with_source,
 )
 from knarr.kubectl.session import Object, Place, Session
 
-_GONE = 300.0  # how long --force waits for a deletion, in seconds
+_DELETE_TIMEOUT_SECONDS = 300.0  # how long --force waits for a deletion, in seconds
 
 
 def _replace(session: Session, line: Line) -> None:
@@ -38,11 +38,11 @@ def _replace(session: Session, line: Line) -> None:
     show = printer(session, "replaced")
     params, dry = query(flags), dry_run(flags)
     for item in manifests(session, flags, errors):
-        wanted = saved(item.object, flags)
+        wanted = with_saved_config(item.object, flags)
         try:
             show(wanted if dry == "client" else _put(session, item.place, wanted, params))
         except (ApiError, CommandError) as error:
-            errors.append(sourced(error, "replacing", item.source))
+            errors.append(with_source(error, "replacing", item.source))
     raise_all(errors)
 
 
@@ -76,15 +76,15 @@ def _recreate(session: Session, items: list[Item]) -> None:
     """Delete the objects and create them anew."""
     flags = session.flags
     errors: list[Exception] = []
-    how = How.of(session, flags, flags.grace_period or 1)  # 0 could lose data
+    how = DeleteOptions.of(session, flags, flags.grace_period or 1)  # 0 could lose data
     deleted = delete(session, [(item.place, item.source) for item in items], how, errors)
     raise_all([error for error in errors if not isinstance(error, NotFound)])
-    wait(session, deleted, flags.timeout or _GONE)
+    wait(session, deleted, flags.timeout or _DELETE_TIMEOUT_SECONDS)
     show = printer(session, "replaced")
     params = query(flags)
     errors.clear()
     for item in items:
-        wanted = saved(item.object, flags)
+        wanted = with_saved_config(item.object, flags)
         meta = {name: value for name, value in wanted["metadata"].items() if name != "resourceVersion"}
         path = item.place.served.resource.path(item.place.namespace)
         try:

@@ -10,7 +10,7 @@ from knarr.client.resources import PODS, SERVICES
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import OVERRIDES, draft, made_printer, metadata, overridden, pairs, send
+from knarr.kubectl.generators.objects import OVERRIDES, apply_overrides, draft, draft_printer, metadata, pairs, send
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run
 from knarr.kubectl.remote.streams import QUIET, STDIN, TTY
 from knarr.kubectl.resource.builder import FILES
@@ -42,21 +42,21 @@ def _run(session: Session, line: Line) -> None:
     flags = line.flags
     policy = propagation(session, flags.cascade)
     if not line.before_dash:
-        raise line.misused("NAME is required for run")
+        raise line.usage_error("NAME is required for run")
     if not flags.image:
         raise CommandError("--image is required")
     if not _IMAGE.fullmatch(flags.image):
         raise CommandError(f'Invalid image name "{flags.image}": invalid reference format')
     if flags.expose and not flags.port:
-        raise line.misused("--port must be set when exposing a service")
+        raise line.usage_error("--port must be set when exposing a service")
     if flags.restart not in ("", "Always", "OnFailure", "Never"):
-        raise line.misused(f"invalid restart policy: {flags.restart}")
+        raise line.usage_error(f"invalid restart policy: {flags.restart}")
     if flags.image_pull_policy not in ("", "Always", "IfNotPresent", "Never"):
-        raise line.misused(f"invalid image pull policy: {flags.image_pull_policy}")
+        raise line.usage_error(f"invalid image pull policy: {flags.image_pull_policy}")
     attached = flags.attach if flags.is_given("attach") else flags.stdin
     _check_attached(line, attached=attached)
-    show = made_printer(session, "created")
-    pod = send(session, PODS, overridden(_pod(session, line), flags))
+    show = draft_printer(session, "created")
+    pod = send(session, PODS, apply_overrides(_pod(session, line), flags))
     if flags.expose:
         show(send(session, SERVICES, _service(session, line)))
         if flags.output == "yaml":
@@ -72,12 +72,12 @@ def _run(session: Session, line: Line) -> None:
 def _check_attached(line: Line, *, attached: bool) -> None:
     flags = line.flags
     if flags.tty and not flags.stdin:
-        raise line.misused("-i/--stdin is required for containers with -t/--tty=true")
+        raise line.usage_error("-i/--stdin is required for containers with -t/--tty=true")
     if flags.rm and not attached:
-        raise line.misused("--rm should only be used for attached containers")
+        raise line.usage_error("--rm should only be used for attached containers")
     if attached and dry_run(flags) != "none":
         options = "attached containers options (--attach, --stdin, or --tty)"
-        raise line.misused(f"--dry-run=[server|client] can't be used with {options}")
+        raise line.usage_error(f"--dry-run=[server|client] can't be used with {options}")
 
 
 def _pod(session: Session, line: Line) -> Object:

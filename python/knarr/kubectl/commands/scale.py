@@ -12,7 +12,7 @@ from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR
 from knarr.kubectl.resource.mutation import RECORD, patch_cause, query
-from knarr.kubectl.resource.update import gather
+from knarr.kubectl.resource.update import fetch_all
 from knarr.kubectl.session import Object, Place, Session
 
 _RETRY_SECONDS: Final = 300.0  # how long conflicts are retried
@@ -26,7 +26,7 @@ def _scale(session: Session, line: Line) -> None:
         raise CommandError("The --current-replicas must specify an integer of -1 or greater")
     show = printer(session, "scaled")
     how = dry_run(flags)
-    items, errors = gather(session, line)
+    items, errors = fetch_all(session, line)
     if flags.resource_version and len(items) > 1:
         raise CommandError("cannot use --resource-version with multiple resources")
     if not items:

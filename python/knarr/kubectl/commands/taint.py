@@ -9,7 +9,7 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.generators.objects import draft_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, name_of, printer
 from knarr.kubectl.resource.builder import ALL, SELECTOR, Item, for_each
 from knarr.kubectl.resource.mutation import VALIDATE, field_manager, query
@@ -26,7 +26,7 @@ def _taint(session: Session, line: Line) -> None:
     try:
         wanted, removed = parse(words)
     except CommandError as error:
-        raise line.misused(str(error)) from None
+        raise line.usage_error(str(error)) from None
     kind = session.kind(resources[0])
     if kind.resource.kind != "Node":
         raise CommandError(f"invalid resource type {resources[0].lower()}, only node types are supported")
@@ -40,7 +40,7 @@ def _taint(session: Session, line: Line) -> None:
             why = f"already has {','.join(both)} taint(s) with same effect(s) and --overwrite is false"
             raise CommandError(f"node {name} {why}")
         after = deepcopy(before)
-        done, after["spec"]["taints"] = changed(known, wanted, removed, overwrite=flags.overwrite)
+        done, after["spec"]["taints"] = apply_taints(known, wanted, removed, overwrite=flags.overwrite)
         if how != "client":
             after = session.patch(item.place.path(), "strategic", difference(before, after), query(flags))
         _show(session, after, done)
@@ -53,7 +53,7 @@ def _show(session: Session, node: Object, done: str) -> None:
     """Unlike other commands, this one does not say that it was a dry run."""
     flags = session.flags
     if flags.output or flags.template:
-        show = printer if dry_run(flags) == "client" else made_printer
+        show = printer if dry_run(flags) == "client" else draft_printer
         show(session, done)(node)
     else:
         session.say(f"{name_of(node)} {done}")
@@ -122,7 +122,7 @@ def _parse(text: str) -> Object:
     return {"key": key} | ({"value": value} if value else {}) | ({"effect": effect} if effect else {})
 
 
-def changed(
+def apply_taints(
     known: list[Object], wanted: list[Object], removed: list[Object], *, overwrite: bool
 ) -> tuple[str, list[Object]]:
     """What has been done to a node, in one word, and its new taints. Raises the errors for taints that it does not

@@ -32,7 +32,7 @@ from knarr.kubectl.resource.watch import states, until_gone
 from knarr.kubectl.session import Object, Place, Session
 
 _WEEK: Final = 7 * 24 * 3600.0
-_AT_ONCE: Final = 0.001
+_SINGLE_CHECK_SECONDS: Final = 0.001
 _POLL: Final = 0.5  # seconds between checks for an object that does not exist yet
 _FORMAT: Final = "--for=jsonpath='{.status.readyReplicas}'=3"
 
@@ -58,7 +58,7 @@ def _wait(session: Session, line: Line) -> None:
                     _until_gone(session, item, end)
                     show(item.object)
                 else:
-                    show(item.object if test is None else _until(session, item, test, end))
+                    show(item.object if test is None else _wait_for(session, item, test, end))
         except (ApiError, CommandError, InputError) as error:
             if word != "delete" or not isinstance(error, NotFound):
                 errors.append(error)
@@ -109,26 +109,26 @@ def _until_created(session: Session, line: Line, end: float) -> None:
         time.sleep(_POLL)
 
 
-def _until(session: Session, item: Item, test: Test, end: float) -> Object:
+def _wait_for(session: Session, item: Item, test: Test, end: float) -> Object:
     """The object as soon as it passes the test. Raises NotFound, CommandError."""
-    for found in states(session, item.place, _left(end)):
+    for found in states(session, item.place, _seconds_left(end)):
         if found is None:
             found = session.get(item.place.path())  # says that it does not exist, unless it was created anew
         if test(found):
             return found
-    raise _late(session, item.place)
+    raise _timeout_error(session, item.place)
 
 
 def _until_gone(session: Session, item: Item, end: float) -> None:
-    if not until_gone(session, item.place, item.object["metadata"]["uid"], _left(end)):
-        raise _late(session, item.place)
+    if not until_gone(session, item.place, item.object["metadata"]["uid"], _seconds_left(end)):
+        raise _timeout_error(session, item.place)
 
 
-def _left(end: float) -> float:
-    return max(end - time.monotonic(), _AT_ONCE)
+def _seconds_left(end: float) -> float:
+    return max(end - time.monotonic(), _SINGLE_CHECK_SECONDS)
 
 
-def _late(session: Session, place: Place) -> CommandError:
+def _timeout_error(session: Session, place: Place) -> CommandError:
     what = f"{place.served.resource.plural}/{place.name}"
     if session.flags.timeout == 0:
         return CommandError(f"condition not met for {what}")

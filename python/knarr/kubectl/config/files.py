@@ -22,7 +22,7 @@ from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Session
 
 #: Fields that kubectl always writes.
-_ALWAYS: Final[dict[str, Object]] = {
+_REQUIRED_FIELDS: Final[dict[str, Object]] = {
     "clusters": {"server": ""},
     "contexts": {"cluster": "", "user": ""},
     "users": {},
@@ -76,20 +76,20 @@ class Kubeconfigs:
             folder = file.parent.absolute()
             named = {key: content[key] for key in _PATHS[section] if content.get(key)}
             content = content | {key: _relative(os.path.normpath(folder / path), folder) for key, path in named.items()}
-        _change(file, lambda document, sections: sections[section].update({name: content}))
+        _rewrite(file, lambda document, sections: sections[section].update({name: content}))
 
     def remove(self, section: str, name: str) -> None:
-        _change(self._origins[section, name], lambda document, sections: sections[section].pop(name, None))
+        _rewrite(self._origins[section, name], lambda document, sections: sections[section].pop(name, None))
 
     def rename(self, section: str, old: str, new: str) -> None:
         file = self._origins[section, old]
-        _change(file, lambda document, sections: sections[section].update({new: sections[section].pop(old)}))
+        _rewrite(file, lambda document, sections: sections[section].update({new: sections[section].pop(old)}))
 
     def set_field(self, name: str, value: object) -> None:
         """Change a field outside of the lists. An empty value clears it in the file that has it."""
         holders = (file for file in self.files if _read(file).get(name))
         file = self.default if value or self.explicit else next(holders, self.default)
-        _change(file, lambda document, sections: document.update({name: value}))
+        _rewrite(file, lambda document, sections: document.update({name: value}))
 
 
 def _read(file: Path) -> Object:
@@ -120,7 +120,7 @@ def _document(fields: Object, sections: dict[str, dict[str, Object]]) -> Object:
 
 def _complete(section: str, content: Object) -> Object:
     """The fields in kubectl's order, with those that it always writes."""
-    full = _ALWAYS[section] | {key: value for key, value in content.items() if value}
+    full = _REQUIRED_FIELDS[section] | {key: value for key, value in content.items() if value}
     if "exec" in full:
         full["exec"] = _in_order(_EXEC | full["exec"], EXEC_FIELDS)
     return _in_order(full, FIELDS[section])
@@ -130,7 +130,7 @@ def _in_order(content: Object, fields: Mapping[str, Any]) -> Object:
     return {key: content[key] for key in [*fields, *content] if key in content}
 
 
-def _change(file: Path, work: Callable[[Object, dict[str, dict[str, Object]]], object]) -> None:
+def _rewrite(file: Path, work: Callable[[Object, dict[str, dict[str, Object]]], object]) -> None:
     """Rewrite a file, which may contain secrets. It is read again, because `put` may follow another change."""
     with _locked(file):
         document = _read(file)

@@ -7,27 +7,21 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.kits.text.gofmt import plain
+from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, duration, joined, pairs, written
+from knarr.kubectl.describe.values import duration, format_labels, format_local_time
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object
 
 _ACCOUNT = "kubernetes.io/service-account"
 
 
-def _labels(subject: Subject, text: Text) -> None:
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
-
-
 @describes("", "ServiceAccount")
 def service_account(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    _labels(subject, text)
+    write_names(subject, text)
+    write_labels(subject, text)
     pulling = [each["name"] for each in subject.item.get("imagePullSecrets") or []]
     mountable = [each["name"] for each in subject.item.get("secrets") or []]
     tokens: list[str] = []
@@ -56,7 +50,7 @@ def _is_token(secret: Object, account: Subject) -> bool:
 @describes("rbac.authorization.k8s.io", "ClusterRole", events=None)
 def role(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    _labels(subject, text)
+    write_labels(subject, text)
     rules = text.section("PolicyRule")
     rules.table(("Resources", "Non-Resource URLs", "Resource Names", "Verbs"), rows(subject.item.get("rules") or ()))
 
@@ -78,13 +72,13 @@ def rows(rules: Sequence[Object]) -> list[Row]:
             known += [verb for verb in dict.fromkeys(rule["verbs"]) if verb not in known]
         urls += [(url, verb) for url in rule.get("nonResourceURLs") or [] for verb in rule["verbs"]]
     found: list[tuple[list[Any], Row]] = [
-        ([each, [group], [resource], names, []], (_combined(group, resource), [], names, each))
+        ([each, [group], [resource], names, []], (_qualified_resource(group, resource), [], names, each))
         for (group, resource, name), each in verbs.items()
         for names in [[] if name is None else [name]]
     ]
     found += [([[verb], [], [], [], [url]], ("", [url], [], [verb])) for url, verb in urls]
     # kubectl sorts by the text of Go values that have these parts
-    return [row for _, row in sorted(found, key=lambda pair: plain(pair[0]))]
+    return [row for _, row in sorted(found, key=lambda pair: format_value(pair[0]))]
 
 
 def _resources(rule: Object) -> Iterator[tuple[str, str, str | None]]:
@@ -94,7 +88,7 @@ def _resources(rule: Object) -> Iterator[tuple[str, str, str | None]]:
                 yield group, resource, name
 
 
-def _combined(group: str, resource: str) -> str:
+def _qualified_resource(group: str, resource: str) -> str:
     plural, slash, subresource = resource.partition("/")
     return f"{plural}.{group}{slash}{subresource}" if group else resource
 
@@ -103,7 +97,7 @@ def _combined(group: str, resource: str) -> str:
 @describes("rbac.authorization.k8s.io", "ClusterRoleBinding", events=None)
 def binding(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    _labels(subject, text)
+    write_labels(subject, text)
     bound = text.section("Role")
     bound.field("Kind", subject.item["roleRef"]["kind"])
     bound.field("Name", subject.item["roleRef"]["name"])
@@ -125,9 +119,9 @@ def signing_request(subject: Subject, text: Text) -> None:
     except ValueError as error:
         raise CommandError(f"Error parsing CSR: {error}") from None
     text.field("Name", subject.name)
-    text.field("Labels", joined(subject.meta.get("labels")))
-    text.field("Annotations", joined(subject.meta.get("annotations")))
-    text.field("CreationTimestamp", written(subject.meta["creationTimestamp"]))
+    text.field("Labels", format_labels(subject.meta.get("labels")))
+    text.field("Annotations", format_labels(subject.meta.get("annotations")))
+    text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
     text.field("Requesting User", spec.get("username", ""))
     if spec.get("signerName"):
         text.field("Signer", spec["signerName"])

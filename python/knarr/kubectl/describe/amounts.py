@@ -19,7 +19,7 @@ def requests(pod: Object) -> Amounts:
     """The requests of all containers that run at the same time. While one is resized, the larger amount counts."""
     spec, status = pod["spec"], pod.get("status") or {}
     statuses = [*(status.get("containerStatuses") or []), *(status.get("initContainerStatuses") or [])]
-    first = {each["name"] for each in spec.get("initContainers") or [] if not _stays(each)}
+    first = {each["name"] for each in spec.get("initContainers") or [] if not _is_sidecar(each)}
     actual = {each["name"]: each for each in statuses if each.get("resources") and each["name"] not in first}
     refused = any(
         each["type"] == "PodResizePending" and each.get("reason") == "Infeasible"
@@ -27,38 +27,40 @@ def requests(pod: Object) -> Amounts:
     )
 
     def of(container: Object) -> Amounts:
-        wanted = _parsed((container.get("resources") or {}).get("requests"))
+        wanted = _parse_amounts((container.get("resources") or {}).get("requests"))
         found = actual.get(container["name"])
         if found is None:
             return wanted
-        now = _larger(_parsed(found["resources"].get("requests")), _parsed(found.get("allocatedResources")))
-        return now if refused else _larger(wanted, now)
+        now = _maximum(
+            _parse_amounts(found["resources"].get("requests")), _parse_amounts(found.get("allocatedResources"))
+        )
+        return now if refused else _maximum(wanted, now)
 
-    return total([_together(spec, of), _parsed(spec.get("overhead"))])
+    return total([_peak_total(spec, of), _parse_amounts(spec.get("overhead"))])
 
 
 def limits(pod: Object) -> Amounts:
     spec = pod["spec"]
-    found = _together(spec, lambda container: _parsed((container.get("resources") or {}).get("limits")))
-    overhead = _parsed(spec.get("overhead"))
+    found = _peak_total(spec, lambda container: _parse_amounts((container.get("resources") or {}).get("limits")))
+    overhead = _parse_amounts(spec.get("overhead"))
     return total([found, {name: amount for name, amount in overhead.items() if found.get(name)}])
 
 
-def _together(spec: Object, of: Callable[[Object], Amounts]) -> Amounts:
+def _peak_total(spec: Object, of: Callable[[Object], Amounts]) -> Amounts:
     """The most that containers use at the same time: all regular ones with the sidecars, or an init container with the
     sidecars that started before it."""
     sidecars: Amounts = {}
     peak: Amounts = {}
     for container in spec.get("initContainers") or []:
-        if _stays(container):
+        if _is_sidecar(container):
             sidecars = total([sidecars, of(container)])
-            peak = _larger(peak, sidecars)
+            peak = _maximum(peak, sidecars)
         else:
-            peak = _larger(peak, total([of(container), sidecars]))
-    return _larger(total([*map(of, spec["containers"]), sidecars]), peak)
+            peak = _maximum(peak, total([of(container), sidecars]))
+    return _maximum(total([*map(of, spec["containers"]), sidecars]), peak)
 
 
-def _stays(container: Object) -> bool:
+def _is_sidecar(container: Object) -> bool:
     return container.get("restartPolicy") == "Always"
 
 
@@ -70,10 +72,10 @@ def total(found: Iterable[Amounts]) -> Amounts:
     return result
 
 
-def _larger(first: Amounts, second: Amounts) -> Amounts:
+def _maximum(first: Amounts, second: Amounts) -> Amounts:
     """The larger amount of each resource."""
     return first | {name: amount for name, amount in second.items() if name not in first or amount > first[name]}
 
 
-def _parsed(found: Mapping[str, str] | None) -> Amounts:
+def _parse_amounts(found: Mapping[str, str] | None) -> Amounts:
     return {name: Quantity(text) for name, text in (found or {}).items()}

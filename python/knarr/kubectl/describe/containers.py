@@ -8,9 +8,9 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from knarr.codec import Quantity
-from knarr.kits.text.gofmt import plain, quoted
+from knarr.kits.text.gofmt import format_value, quoted
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import commas, titled, written
+from knarr.kubectl.describe.values import commas, format_bool, format_local_time
 from knarr.kubectl.session import Object
 
 #: The fields of a pod whose values kubectl looks up for the environment.
@@ -77,7 +77,7 @@ def _state(text: Text, status: Object) -> None:
     last = status.get("lastState") or {}
     if last.get("terminated"):
         _one_state(text, "Last State", last)
-    text.field("Ready", titled(status.get("ready", False)))
+    text.field("Ready", format_bool(status.get("ready", False)))
     text.field("Restart Count", status.get("restartCount", 0))
 
 
@@ -85,7 +85,7 @@ def _one_state(text: Text, title: str, state: Object) -> None:
     inside = text.inside()
     if "running" in state:
         text.field(title, "Running")
-        inside.field("Started", written(state["running"].get("startedAt")))
+        inside.field("Started", format_local_time(state["running"].get("startedAt")))
     elif "terminated" in state:
         ended = state["terminated"]
         text.field(title, "Terminated")
@@ -96,8 +96,8 @@ def _one_state(text: Text, title: str, state: Object) -> None:
         inside.field("Exit Code", ended.get("exitCode", 0))
         if ended.get("signal"):
             inside.field("Signal", ended["signal"])
-        inside.field("Started", written(ended.get("startedAt")))
-        inside.field("Finished", written(ended.get("finishedAt")))
+        inside.field("Started", format_local_time(ended.get("startedAt")))
+        inside.field("Finished", format_local_time(ended.get("finishedAt")))
     else:
         text.field(title, "Waiting")
         if (state.get("waiting") or {}).get("reason"):
@@ -121,7 +121,7 @@ def probe(found: Object) -> str:
     )
     match found:
         case {"exec": action}:
-            return f"exec {plain(action.get('command') or [])} {times}"
+            return f"exec {format_value(action.get('command') or [])} {times}"
         case {"httpGet": action}:
             host, path = action.get("host", ""), quote(action.get("path", ""), safe="/$&+,:;=@")
             host = f"[{host}]" if ":" in host else host
@@ -144,21 +144,23 @@ def _environment(text: Text, container: Object, pod: Object | None) -> None:
             kind = "ConfigMap" if source.get("configMapRef") else "Secret" if source.get("secretRef") else ""
             named = source.get("configMapRef") or source.get("secretRef") or {}
             prefix = f" with prefix '{source['prefix']}'" if source.get("prefix") else ""
-            inside.row(named.get("name", ""), f"{kind}{prefix}", f"Optional: {plain(named.get('optional', False))}")
+            inside.row(
+                named.get("name", ""), f"{kind}{prefix}", f"Optional: {format_value(named.get('optional', False))}"
+            )
     if not container.get("env"):
         text.field("Environment")
         return
     inside = text.section("Environment")
     for variable in container["env"]:
         if variable.get("valueFrom"):
-            cells = _looked_up(variable["valueFrom"], container, pod)
+            cells = _describe_value_source(variable["valueFrom"], container, pod)
             if cells:
                 inside.row(f"{variable['name']}:", *cells)
         else:
             inside.field(variable["name"], *variable.get("value", "").split("\n"))
 
 
-def _looked_up(source: Object, container: Object, pod: Object | None) -> tuple[str, ...]:
+def _describe_value_source(source: Object, container: Object, pod: Object | None) -> tuple[str, ...]:
     match source:
         case {"fieldRef": found}:
             path = found["fieldPath"]
@@ -176,7 +178,7 @@ def _looked_up(source: Object, container: Object, pod: Object | None) -> tuple[s
             place = f"of config map '{found.get('name', '')}'"
         case _:
             return ()
-    return f"<set to the key '{found['key']}' {place}>", f"Optional: {plain(found.get('optional', False))}"
+    return f"<set to the key '{found['key']}' {place}>", f"Optional: {format_value(found.get('optional', False))}"
 
 
 def resource_amount(resource: str, divisor: str, container: Mapping[str, Any]) -> str:

@@ -17,7 +17,7 @@ _FILES = (access, network, nodes, pods, policies, scaling, settings, storage, wo
 _GENERIC = Description(generic, (), events)
 
 
-def readable(session: Session, place: Place) -> Place:
+def in_supported_version(session: Session, place: Place) -> Place:
     """The same place in the version of the API that the description is written for."""
     resource = place.served.resource
     known = KINDS.get((resource.group, resource.kind), _GENERIC)
@@ -42,4 +42,4 @@ def describe(session: Session, place: Place, item: Object, *, with_events: bool 
     return str(text)
 
 
-__all__ = ["describe", "readable"]
+__all__ = ["describe", "in_supported_version"]

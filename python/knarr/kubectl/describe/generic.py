@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 from typing import Any, Final
 
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, pairs
 
 _SHOWN_ABOVE: Final = ("managedFields", "name", "namespace", "labels", "annotations")
 _ACRONYMS: Final = ("API", "URL", "UID", "OSB", "GUID")
@@ -15,10 +14,8 @@ _WORDS: Final = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|-+")
 
 
 def generic(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
+    write_names(subject, text)
+    write_labels(subject, text)
     meta = {key: value for key, value in subject.meta.items() if key not in _SHOWN_ABOVE}
     _fields(text, subject.item | {"metadata": meta})
 

@@ -5,21 +5,23 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from knarr.client.errors import ApiError
-from knarr.kits.text.gofmt import plain
+from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs, parsed, written
+from knarr.kubectl.describe.values import (
+    annotation_lines,
+    commas,
+    format_labels,
+    format_local_time,
+    pairs,
+    parse_timestamp,
+)
 from knarr.kubectl.session import Object
 from knarr.values import selector_text
 
 _SERVICE_LABEL = "kubernetes.io/service-name"
 _ENDPOINTS_SHOWN = 3
-
-
-def _labels(subject: Subject, text: Text) -> None:
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
 
 
 # ---- services ----
@@ -28,21 +30,20 @@ def _labels(subject: Subject, text: Text) -> None:
 @describes("", "Service")
 def service(subject: Subject, text: Text) -> None:
     spec = subject.spec
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    _labels(subject, text)
-    text.field("Selector", joined(spec.get("selector")))
+    write_names(subject, text)
+    write_labels(subject, text)
+    text.field("Selector", format_labels(spec.get("selector")))
     text.field("Type", spec.get("type", ""))
     if spec.get("ipFamilyPolicy"):
         text.field("IP Family Policy", spec["ipFamilyPolicy"])
     text.field("IP Families", commas(spec.get("ipFamilies"), ",") or "<none>")
     text.field("IP", spec.get("clusterIP", ""))
     text.field("IPs", commas(spec.get("clusterIPs"), ",") or "<none>")
-    _given(text, spec, {"External IPs": "externalIPs", "Desired LoadBalancer IP": "loadBalancerIP"})
-    _given(text, spec, {"External Name": "externalName"})
+    _optional_fields(text, spec, {"External IPs": "externalIPs", "Desired LoadBalancer IP": "loadBalancerIP"})
+    _optional_fields(text, spec, {"External Name": "externalName"})
     balanced = (subject.status.get("loadBalancer") or {}).get("ingress")
     if balanced:
-        text.field("LoadBalancer Ingress", commas([_balanced(each) for each in balanced]))
+        text.field("LoadBalancer Ingress", commas([_balancer_address(each) for each in balanced]))
     try:
         slices = _slices(subject, subject.name)
     except ApiError:  # the rest is worth showing
@@ -62,10 +63,10 @@ def service(subject: Subject, text: Text) -> None:
         "LoadBalancer Source Ranges": "loadBalancerSourceRanges",
         "Traffic Distribution": "trafficDistribution",
     }
-    _given(text, spec, policies)
+    _optional_fields(text, spec, policies)
 
 
-def _given(text: Text, spec: Object, fields: dict[str, str]) -> None:
+def _optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
     """Fields that are left out if they are not set."""
     for title, field in fields.items():
         value = spec.get(field)
@@ -73,7 +74,7 @@ def _given(text: Text, spec: Object, fields: dict[str, str]) -> None:
             text.field(title, commas(value, ",") if isinstance(value, list) else value)
 
 
-def _balanced(ingress: Object) -> str:
+def _balancer_address(ingress: Object) -> str:
     if not ingress.get("ip"):
         return str(ingress.get("hostname", ""))
     return f"{ingress['ip']} ({ingress['ipMode']})" if "ipMode" in ingress else str(ingress["ip"])
@@ -99,20 +100,19 @@ def _endpoints(slices: Sequence[Object], port: str) -> str:
             found += ready
         for known in each.get("ports") or []:
             if known.get("name", "") == port:
-                found += [f"{_bracketed(address)}:{known.get('port', 0)}" for address in ready]
+                found += [f"{_bracket_ipv6(address)}:{known.get('port', 0)}" for address in ready]
     more = len(found) - _ENDPOINTS_SHOWN
     return ",".join(found[:_ENDPOINTS_SHOWN]) + (f" + {more} more..." if more > 0 else "")
 
 
-def _bracketed(address: str) -> str:
+def _bracket_ipv6(address: str) -> str:
     return f"[{address}]" if ":" in address else address
 
 
 @describes("", "Endpoints")
 def endpoints(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    _labels(subject, text)
+    write_names(subject, text)
+    write_labels(subject, text)
     inside = text.section("Subsets")
     for subset in subject.item.get("subsets") or []:
         for title, field in (("Addresses", "addresses"), ("NotReadyAddresses", "notReadyAddresses")):
@@ -130,9 +130,8 @@ def _ports(text: Text, found: Sequence[Object]) -> None:
 @describes("discovery.k8s.io", "EndpointSlice")
 def endpoint_slice(subject: Subject, text: Text) -> None:
     item = subject.item
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    _labels(subject, text)
+    write_names(subject, text)
+    write_labels(subject, text)
     text.field("AddressType", item["addressType"])
     if item.get("ports"):
         _ports(text.section("Ports"), item["ports"])
@@ -209,7 +208,7 @@ def _backend(subject: Subject, backend: Object) -> str:
 @describes("networking.k8s.io", "IngressClass")
 def ingress_class(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    _labels(subject, text)
+    write_labels(subject, text)
     text.field("Controller", subject.spec.get("controller", ""))
     parameters = subject.spec.get("parameters")
     if parameters:
@@ -226,7 +225,7 @@ def ingress_class(subject: Subject, text: Text) -> None:
 @describes("networking.k8s.io", "ServiceCIDR", versions=("v1", "v1beta1"))
 def service_cidr(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    _labels(subject, text)
+    write_labels(subject, text)
     text.field("CIDRs", commas(subject.spec.get("cidrs")))
     if subject.status.get("conditions"):
         text.row("Status:")
@@ -239,7 +238,7 @@ def conditions(text: Text, found: Sequence[Object]) -> None:
         (
             each["type"],
             each["status"],
-            written(each.get("lastTransitionTime")),
+            format_local_time(each.get("lastTransitionTime")),
             each.get("reason", ""),
             each.get("message", ""),
         )
@@ -251,7 +250,7 @@ def conditions(text: Text, found: Sequence[Object]) -> None:
 @describes("networking.k8s.io", "IPAddress", versions=("v1", "v1beta1"))
 def address(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    _labels(subject, text)
+    write_labels(subject, text)
     parent = subject.spec.get("parentRef")
     if parent:
         inside = text.section("Parent Reference")
@@ -265,10 +264,9 @@ def address(subject: Subject, text: Text) -> None:
 @describes("networking.k8s.io", "NetworkPolicy", events=None)
 def network_policy(subject: Subject, text: Text) -> None:
     spec = subject.spec
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    text.field("Created on", f"{parsed(subject.meta['creationTimestamp']):%Y-%m-%d %H:%M:%S %z %Z}")
-    _labels(subject, text)
+    write_names(subject, text)
+    text.field("Created on", f"{parse_timestamp(subject.meta['creationTimestamp']):%Y-%m-%d %H:%M:%S %z %Z}")
+    write_labels(subject, text)
     inside = text.section("Spec")
     chosen = (
         selector_text(spec.get("podSelector")) or "<none> (Allowing the specific traffic to all pods in this namespace)"
@@ -293,7 +291,7 @@ def _rules(text: Text, rules: Sequence[Object], way: str, peers: str, about: str
         if not rule.get("ports"):
             text.row("To Port: <any> (traffic allowed to all ports)")
         for port in rule.get("ports") or []:
-            first, protocol = plain(port.get("port")), port.get("protocol", "TCP")
+            first, protocol = format_value(port.get("port")), port.get("protocol", "TCP")
             if "endPort" in port:
                 text.row(f"To Port Range: {first}-{port['endPort']}/{protocol}")
             else:

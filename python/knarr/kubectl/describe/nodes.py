@@ -10,7 +10,7 @@ from knarr.kubectl.describe.amounts import ZERO, Amounts, limits, requests, tota
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events, events_about
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, commas, pairs, written
+from knarr.kubectl.describe.values import age, annotation_lines, commas, format_local_time, pairs
 from knarr.kubectl.session import Object
 
 _ROLE = "node-role.kubernetes.io/"
@@ -44,7 +44,7 @@ def node(subject: Subject, text: Text) -> None:
     text.field("Roles", commas(sorted(_roles(meta.get("labels") or {})), ",") or "<none>")
     text.field("Labels", *pairs(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
-    text.field("CreationTimestamp", written(meta["creationTimestamp"]))
+    text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     taints = sorted(spec.get("taints") or [], key=lambda taint: f"{taint['effect']},{taint['key']}")
     text.field("Taints", *map(_taint, taints))
     text.field("Unschedulable", spec.get("unschedulable", False))
@@ -99,7 +99,7 @@ def _lease(subject: Subject, text: Text) -> None:
     inside.field("HolderIdentity", lease.get("holderIdentity", "<unset>"))
     for title in ("AcquireTime", "RenewTime"):
         time = lease.get(title[:1].lower() + title[1:])
-        inside.field(title, written(time) if time else "<unset>")
+        inside.field(title, format_local_time(time) if time else "<unset>")
 
 
 def _conditions(text: Text, found: Sequence[Object]) -> None:
@@ -109,7 +109,7 @@ def _conditions(text: Text, found: Sequence[Object]) -> None:
     inside.row("Type", "Status", "LastHeartbeatTime", "LastTransitionTime", "Reason", "Message")
     inside.row("----", "------", "-----------------", "------------------", "------", "-------")
     for each in found:
-        times = [written(each.get(name)) + " " for name in ("lastHeartbeatTime", "lastTransitionTime")]
+        times = [format_local_time(each.get(name)) + " " for name in ("lastHeartbeatTime", "lastTransitionTime")]
         about = (f"{each.get('reason', '')} ", each.get("message", ""))
         inside.row(f"{each['type']} ", f"{each['status']} ", *times, *about)
 

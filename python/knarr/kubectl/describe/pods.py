@@ -9,7 +9,7 @@ from knarr.kubectl.describe.containers import containers, resources, seccomp
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject, events_about, write_events
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, pairs, written
+from knarr.kubectl.describe.values import age, annotation_lines, format_local_time, pairs
 from knarr.kubectl.describe.volumes import volumes
 from knarr.kubectl.session import Object, Session
 from knarr.pods import qos_class
@@ -41,7 +41,7 @@ def pod(subject: Subject, text: Text) -> None:
             text.field(title, spec[field])
     text.field("Node", f"{spec['nodeName']}/{status.get('hostIP', '')}" if spec.get("nodeName") else "<none>")
     if status.get("startTime"):
-        text.field("Start Time", written(status["startTime"]))
+        text.field("Start Time", format_local_time(status["startTime"]))
     text.field("Labels", *pairs(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
     _phase(subject, text)
@@ -53,7 +53,7 @@ def pod(subject: Subject, text: Text) -> None:
             addresses.field("IP", each["ip"])
     else:
         text.field("IPs")
-    controlled(text, meta)
+    write_controlled_by(text, meta)
     if status.get("nominatedNodeName"):
         text.field("NominatedNodeName", status["nominatedNodeName"])
     if spec.get("resources"):
@@ -108,7 +108,7 @@ def _conditions(text: Text, title: str, found: dict[str, str]) -> None:
             inside.row(f"{name} ", f"{status} ")
 
 
-def controlled(text: Text, meta: Object) -> None:
+def write_controlled_by(text: Text, meta: Object) -> None:
     """The object that manages this one, if any."""
     owner = controller(meta)
     if owner:
@@ -166,7 +166,7 @@ def template(text: Text, found: Object) -> None:
     _placement(inside, spec)
 
 
-def counts(subject: Subject, labels: str) -> str:
+def phase_counts(subject: Subject, labels: str) -> str:
     """How many of the pods that a workload controls are in each phase. labels: selects them. Raises ApiError."""
     pods = subject.search("pods", labelSelector=labels)
     phases = [

@@ -8,9 +8,9 @@ from knarr.client.errors import NotFound
 from knarr.codec import Quantity
 from knarr.kubectl.describe.network import conditions
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs
+from knarr.kubectl.describe.values import commas, format_labels
 from knarr.kubectl.session import Object
 from knarr.values import selector_text
 
@@ -30,8 +30,7 @@ _LIMITS = ("Type", "Resource", "Min", "Max", "Default Request", "Default Limit",
 @describes("", "Namespace", events=None)
 def namespace(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
+    write_labels(subject, text)
     text.field("Status", subject.status.get("phase", ""))
     if subject.status.get("conditions"):
         conditions(text, subject.status["conditions"])
@@ -90,24 +89,23 @@ def _rows(limit_range: Object) -> list[tuple[str, ...]]:
 
 @describes("", "LimitRange", events=None)
 def limit_range(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
+    write_names(subject, text)
     text.table(_LIMITS, _rows(subject.item))
 
 
 @describes("", "ResourceQuota", events=None)
 def quota(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
+    write_names(subject, text)
     _scopes(text, subject.item, " * ")
     used = subject.status.get("used") or {}
     hard = sorted((subject.status.get("hard") or {}).items())
     text.table(
-        ("Resource", "Used", "Hard"), ((name, _alike(used.get(name, "0"), limit), limit) for name, limit in hard)
+        ("Resource", "Used", "Hard"),
+        ((name, _format_like_limit(used.get(name, "0"), limit), limit) for name, limit in hard),
     )
 
 
-def _alike(used: str, hard: str) -> str:
+def _format_like_limit(used: str, hard: str) -> str:
     """The used amount with the kind of suffix that the limit has."""
     if used.endswith("i") == hard.endswith("i"):
         return used
@@ -118,8 +116,7 @@ def _alike(used: str, hard: str) -> str:
 @describes("policy", "PodDisruptionBudget")
 def disruption_budget(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
+    write_names(subject, text)
     if "minAvailable" in spec:
         text.field("Min available", spec["minAvailable"])
     elif "maxUnavailable" in spec:
@@ -141,4 +138,4 @@ def priority_class(subject: Subject, text: Text) -> None:
     text.field("GlobalDefault", item.get("globalDefault", False))
     text.field("PreemptionPolicy", item.get("preemptionPolicy", ""))
     text.field("Description", item.get("description", ""))
-    text.field("Annotations", joined(subject.meta.get("annotations")))
+    text.field("Annotations", format_labels(subject.meta.get("annotations")))

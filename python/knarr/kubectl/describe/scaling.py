@@ -6,7 +6,7 @@ from knarr.kits.text.gofmt import quoted
 from knarr.kubectl.describe.registry import describes
 from knarr.kubectl.describe.subject import Subject
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, pairs, written
+from knarr.kubectl.describe.values import annotation_lines, format_local_time, pairs
 from knarr.kubectl.session import Object
 
 
@@ -17,7 +17,7 @@ def autoscaler(subject: Subject, text: Text) -> None:
     text.field("Namespace", meta["namespace"])
     text.field("Labels", *pairs(meta.get("labels")))
     text.field("Annotations", *annotation_lines(meta.get("annotations")))
-    text.field("CreationTimestamp", written(meta["creationTimestamp"]))
+    text.field("CreationTimestamp", format_local_time(meta["creationTimestamp"]))
     scaled = spec["scaleTargetRef"]
     text.field("Reference", f"{scaled['kind']}/{scaled['name']}")
     text.field("Metrics", "( current / target )")

@@ -5,18 +5,15 @@ from __future__ import annotations
 from binascii import a2b_base64
 
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, pairs
 
 _TOKEN = "kubernetes.io/service-account-token"
 
 
 def _head(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
+    write_names(subject, text)
+    write_labels(subject, text)
     text.row()
 
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import annotation_lines, commas, joined, pairs, titled, written
+from knarr.kubectl.describe.values import annotation_lines, commas, format_bool, format_labels, format_local_time, pairs
 from knarr.kubectl.describe.volumes import claim, modes, phase, source, storage_class
 from knarr.kubectl.session import Object
 
@@ -60,7 +60,7 @@ def volume_claim(subject: Subject, text: Text) -> None:
         inside.row(*head)
         inside.row("----", "------", "-----------------", "------------------", "------", "-------")
         for each in subject.status["conditions"]:
-            times = [written(each.get(name)) + " " for name in ("lastProbeTime", "lastTransitionTime")]
+            times = [format_local_time(each.get(name)) + " " for name in ("lastProbeTime", "lastTransitionTime")]
             about = (f"{each.get('reason', '')} ", each.get("message", ""))
             inside.row(f"{each['type']} ", f"{each['status']} ", *times, *about)
 
@@ -84,10 +84,10 @@ def class_(subject: Subject, text: Text) -> None:
     item, found = subject.item, subject.meta.get("annotations") or {}
     text.field("Name", subject.name)
     text.field("IsDefaultClass", "Yes" if any(found.get(name) == "true" for name in _DEFAULT) else "No")
-    text.field("Annotations", joined(found))
+    text.field("Annotations", format_labels(found))
     text.field("Provisioner", item["provisioner"])
-    text.field("Parameters", joined(item.get("parameters")))
-    text.field("AllowVolumeExpansion", titled(item.get("allowVolumeExpansion")))
+    text.field("Parameters", format_labels(item.get("parameters")))
+    text.field("AllowVolumeExpansion", format_bool(item.get("allowVolumeExpansion")))
     if item.get("mountOptions"):
         inside = text.section("MountOptions")
         for option in item["mountOptions"]:
@@ -108,17 +108,16 @@ def class_(subject: Subject, text: Text) -> None:
 @describes("storage.k8s.io", "VolumeAttributesClass")
 def attributes_class(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    text.field("Annotations", joined(subject.meta.get("annotations")))
+    text.field("Annotations", format_labels(subject.meta.get("annotations")))
     text.field("DriverName", subject.item["driverName"])
-    text.field("Parameters", joined(subject.item.get("parameters")))
+    text.field("Parameters", format_labels(subject.item.get("parameters")))
 
 
 @describes("storage.k8s.io", "CSINode")
 def csi_node(subject: Subject, text: Text) -> None:
     text.field("Name", subject.name)
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
-    text.field("CreationTimestamp", written(subject.meta["creationTimestamp"]))
+    write_labels(subject, text)
+    text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
     spec = text.section("Spec")
     if subject.spec.get("drivers") is None:
         return

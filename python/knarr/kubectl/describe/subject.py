@@ -8,7 +8,7 @@ from typing import Any
 
 from knarr.client.errors import ApiError
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age
+from knarr.kubectl.describe.values import age, annotation_lines, pairs
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object, Session
 
@@ -74,21 +74,31 @@ def events_about(subject: Subject, **involved: str) -> list[Object]:
         return []
 
 
+def write_names(subject: Subject, text: Text) -> None:
+    text.field("Name", subject.name)
+    text.field("Namespace", subject.namespace)
+
+
+def write_labels(subject: Subject, text: Text) -> None:
+    text.field("Labels", *pairs(subject.meta.get("labels")))
+    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
+
+
 def write_events(text: Text, found: Sequence[Object]) -> None:
     if not found:
         text.field("Events")
         return
-    text.align_anew()
+    text.reset_alignment()
     inside = text.section("Events")
     inside.row("Type", "Reason", "Age", "From", "Message")
     inside.row("----", "------", "----", "----", "-------")
     for event in pdqsorted(found, lambda a, b: (a.get("lastTimestamp") or "") < (b.get("lastTimestamp") or "")):
         source = (event.get("source") or {}).get("component") or event.get("reportingComponent", "")
         message = event.get("message", "").strip()
-        inside.row(event.get("type", ""), event.get("reason", ""), _when(event), source, message)
+        inside.row(event.get("type", ""), event.get("reason", ""), _event_age(event), source, message)
 
 
-def _when(event: Object) -> str:
+def _event_age(event: Object) -> str:
     """`5s`, or `5s (x3 over 2m)` for an event that happened several times."""
     first = age(event.get("eventTime") or event.get("firstTimestamp"))
     series: dict[str, Any] | None = event.get("series")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from knarr.kits.text.gofmt import plain
-from knarr.kubectl.printers.tabwriter import align, visible
+from knarr.kits.text.gofmt import format_value
+from knarr.kubectl.printers.tabwriter import align, escape_controls
 
 
 class Text:
@@ -23,7 +23,7 @@ class Text:
         return Text(self._blocks, self._indent + " " * spaces)
 
     def row(self, *cells: Any) -> None:
-        self._blocks[-1].append(self._indent + "\t".join(plain(cell) for cell in cells))
+        self._blocks[-1].append(self._indent + "\t".join(format_value(cell) for cell in cells))
 
     def field(self, name: str, *values: Any) -> None:
         """`Name:  value`. Each further value gets a line of its own. Without any, the value is <none>."""
@@ -44,10 +44,10 @@ class Text:
         for row in rows:
             self.row(*row)
 
-    def align_anew(self) -> None:
+    def reset_alignment(self) -> None:
         """The widths of the columns so far do not matter for the lines that follow."""
         self._blocks.append([])
 
     def __str__(self) -> str:
         blocks = ("".join(f"{line}\n" for line in block) for block in self._blocks)
-        return "".join(align(visible(block)) for block in blocks)
+        return "".join(align(escape_controls(block)) for block in blocks)

@@ -16,7 +16,7 @@ _APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 _ANNOTATION_WIDTH: Final = 140
 
 
-def titled(value: bool | None) -> str:
+def format_bool(value: bool | None) -> str:
     """`True` or `False`."""
     return "<unset>" if value is None else str(value)
 
@@ -24,18 +24,18 @@ def titled(value: bool | None) -> str:
 # ---- times ----
 
 
-def parsed(time: str) -> datetime:
+def parse_timestamp(time: str) -> datetime:
     return parse_time(time).astimezone()
 
 
-def written(time: str | None) -> str:
+def format_local_time(time: str | None) -> str:
     """`Thu, 24 Dec 2026 10:24:41 +0000`, in the user's time zone."""
-    return f"{parsed(time):%a, %d %b %Y %H:%M:%S %z}" if time else "Mon, 01 Jan 0001 00:00:00 +0000"
+    return f"{parse_timestamp(time):%a, %d %b %Y %H:%M:%S %z}" if time else "Mon, 01 Jan 0001 00:00:00 +0000"
 
 
 def age(time: str | None) -> str:
     """The time that has passed since a timestamp."""
-    return duration((datetime.now(UTC) - parsed(time)).total_seconds()) if time else "<unknown>"
+    return duration((datetime.now(UTC) - parse_timestamp(time)).total_seconds()) if time else "<unknown>"
 
 
 # ---- labels ----
@@ -46,7 +46,7 @@ def pairs(labels: Mapping[str, str] | None) -> list[str]:
     return [f"{key}={value}" for key, value in sorted((labels or {}).items())]
 
 
-def joined(labels: Mapping[str, str] | None) -> str:
+def format_labels(labels: Mapping[str, str] | None) -> str:
     """`a=b,c=d`"""
     return ",".join(pairs(labels)) or "<none>"
 
@@ -60,12 +60,12 @@ def annotation_lines(found: Mapping[str, str] | None) -> Iterator[str]:
         value = value.removesuffix("\n")
         if len(key) + len(value) + 2 > _ANNOTATION_WIDTH or "\n" in value:
             yield f"{key}:"
-            yield from (f"  {shortened(line, _ANNOTATION_WIDTH - 2)}" for line in value.split("\n"))
+            yield from (f"  {shorten(line, _ANNOTATION_WIDTH - 2)}" for line in value.split("\n"))
         else:
             yield f"{key}: {value}"
 
 
-def shortened(text: str, width: int = _ANNOTATION_WIDTH) -> str:
+def shorten(text: str, width: int = _ANNOTATION_WIDTH) -> str:
     return text[:width] + "..." if len(text) > width else text
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from knarr.codec import Quantity
 from knarr.kubectl.describe.text import Text
-from knarr.kubectl.describe.values import age, annotation_lines, commas, pairs, shortened
+from knarr.kubectl.describe.values import age, annotation_lines, commas, pairs, shorten
 from knarr.kubectl.session import Object
 
 _NFS: Final = {"Server": "server", "Path": "path", "ReadOnly": "readOnly"}
@@ -287,7 +287,7 @@ def _csi(text: Text, volume: Object) -> None:
         text.field("VolumeHandle", volume["volumeHandle"])
     text.field("ReadOnly", volume.get("readOnly", False))
     # kubectl indents the values, too, except the first <none>
-    attributes = [f"    {shortened(pair)}" for pair in pairs(volume.get("volumeAttributes"))]
+    attributes = [f"    {shorten(pair)}" for pair in pairs(volume.get("volumeAttributes"))]
     text.field("VolumeAttributes", *attributes)
 
 

@@ -5,19 +5,18 @@ from __future__ import annotations
 from typing import Any
 
 from knarr.client.errors import ApiError
-from knarr.kubectl.describe.pods import controlled, controller, counts, template
+from knarr.kubectl.describe.pods import controller, phase_counts, template, write_controlled_by
 from knarr.kubectl.describe.registry import describes
-from knarr.kubectl.describe.subject import Subject
+from knarr.kubectl.describe.subject import Subject, write_labels, write_names
 from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import (
-    annotation_lines,
     commas,
     duration,
-    joined,
+    format_bool,
+    format_labels,
+    format_local_time,
     pairs,
-    parsed,
-    titled,
-    written,
+    parse_timestamp,
 )
 from knarr.kubectl.describe.volumes import storage_class
 from knarr.kubectl.session import Object
@@ -25,16 +24,6 @@ from knarr.values import selector_text
 
 _HASH = "pod-template-hash"
 _INDEXES_WIDTH = 50
-
-
-def _names(subject: Subject, text: Text) -> None:
-    text.field("Name", subject.name)
-    text.field("Namespace", subject.namespace)
-
-
-def _labels(subject: Subject, text: Text) -> None:
-    text.field("Labels", *pairs(subject.meta.get("labels")))
-    text.field("Annotations", *annotation_lines(subject.meta.get("annotations")))
 
 
 def _conditions(subject: Subject, text: Text) -> None:
@@ -47,11 +36,11 @@ def _conditions(subject: Subject, text: Text) -> None:
 @describes("", "ReplicationController")
 def replication_controller(subject: Subject, text: Text) -> None:
     spec, chosen = subject.spec, subject.spec.get("selector") or {}
-    _names(subject, text)
-    text.field("Selector", joined(chosen))
-    _labels(subject, text)
+    write_names(subject, text)
+    text.field("Selector", format_labels(chosen))
+    write_labels(subject, text)
     text.field("Replicas", f"{subject.status.get('replicas', 0)} current / {spec.get('replicas', 0)} desired")
-    text.field("Pods Status", counts(subject, ",".join(pairs(chosen))))
+    text.field("Pods Status", phase_counts(subject, ",".join(pairs(chosen))))
     template(text, spec["template"])
     _conditions(subject, text)
 
@@ -59,13 +48,13 @@ def replication_controller(subject: Subject, text: Text) -> None:
 @describes("apps", "ReplicaSet")
 def replica_set(subject: Subject, text: Text) -> None:
     spec, chosen = subject.spec, selector_text(subject.spec["selector"])
-    _names(subject, text)
+    write_names(subject, text)
     text.field("Selector", chosen or "<none>")
-    _labels(subject, text)
-    controlled(text, subject.meta)
+    write_labels(subject, text)
+    write_controlled_by(text, subject.meta)
     text.field("Replicas", f"{subject.status.get('replicas', 0)} current / {spec.get('replicas', 0)} desired")
     try:
-        text.field("Pods Status", counts(subject, chosen))
+        text.field("Pods Status", phase_counts(subject, chosen))
     except ApiError as error:
         text.field("Pods Status", f"error in fetching pods: {error.message}")
     template(text, spec["template"])
@@ -75,9 +64,9 @@ def replica_set(subject: Subject, text: Text) -> None:
 @describes("apps", "Deployment")
 def deployment(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
-    _names(subject, text)
-    text.field("CreationTimestamp", written(subject.meta["creationTimestamp"]))
-    _labels(subject, text)
+    write_names(subject, text)
+    text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
+    write_labels(subject, text)
     text.field("Selector", selector_text(spec["selector"]))
     numbers = [f"{spec.get('replicas', 0)} desired", f"{status.get('updatedReplicas', 0)} updated"]
     numbers += [f"{status.get('replicas', 0)} total", f"{status.get('availableReplicas', 0)} available"]
@@ -93,8 +82,8 @@ def deployment(subject: Subject, text: Text) -> None:
     _conditions(subject, text)
     new, old = _replica_sets(subject)
     if new or old:
-        text.field("OldReplicaSets", _created(old))
-        text.field("NewReplicaSet", _created(new))
+        text.field("OldReplicaSets", _format_replica_sets(old))
+        text.field("NewReplicaSet", _format_replica_sets(new))
 
 
 def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
@@ -105,18 +94,18 @@ def _replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
         return [], []
     own = [each for each in found if (controller(each["metadata"]) or {}).get("uid") == subject.meta["uid"]]
     own.sort(key=lambda each: (each["metadata"]["creationTimestamp"], each["metadata"]["name"]))
-    wanted = _unhashed(subject.spec["template"])
-    new = [each for each in own if _unhashed(each["spec"]["template"]) == wanted][:1]
+    wanted = _without_hash(subject.spec["template"])
+    new = [each for each in own if _without_hash(each["spec"]["template"]) == wanted][:1]
     return new, [each for each in own if each not in new]
 
 
-def _unhashed(pod: Object) -> Object:
+def _without_hash(pod: Object) -> Object:
     meta = pod.get("metadata") or {}
     labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != _HASH}
     return pod | {"metadata": meta | {"labels": labels}}
 
 
-def _created(sets: list[Object]) -> str:
+def _format_replica_sets(sets: list[Object]) -> str:
     counted = (
         f"{each['metadata']['name']} ({_replicas(each.get('status'))}/{_replicas(each['spec'])} replicas created)"
         for each in sets
@@ -132,10 +121,10 @@ def _replicas(part: Object | None) -> int:
 @describes("apps", "StatefulSet")
 def stateful_set(subject: Subject, text: Text) -> None:
     spec, chosen = subject.spec, selector_text(subject.spec["selector"])
-    _names(subject, text)
-    text.field("CreationTimestamp", written(subject.meta["creationTimestamp"]))
+    write_names(subject, text)
+    text.field("CreationTimestamp", format_local_time(subject.meta["creationTimestamp"]))
     text.field("Selector", chosen)
-    _labels(subject, text)
+    write_labels(subject, text)
     text.field("Replicas", f"{spec.get('replicas', 0)} desired | {subject.status.get('replicas', 0)} total")
     strategy = spec.get("updateStrategy") or {}
     text.field("Update Strategy", strategy.get("type", ""))
@@ -144,7 +133,7 @@ def stateful_set(subject: Subject, text: Text) -> None:
         text.inside().field("Partition", rolling["partition"])
         if "maxUnavailable" in rolling:
             text.inside().field("MaxUnavailable", rolling["maxUnavailable"])
-    text.field("Pods Status", counts(subject, chosen))
+    text.field("Pods Status", phase_counts(subject, chosen))
     template(text, spec["template"])
     _claims(text, spec.get("volumeClaimTemplates") or [])
 
@@ -168,37 +157,37 @@ def _claims(text: Text, templates: list[Object]) -> None:
 @describes("apps", "DaemonSet")
 def daemon_set(subject: Subject, text: Text) -> None:
     spec, status, chosen = subject.spec, subject.status, selector_text(subject.spec["selector"])
-    _names(subject, text)
+    write_names(subject, text)
     text.field("Selector", chosen)
-    text.field("Node-Selector", joined(spec["template"]["spec"].get("nodeSelector")))
-    _labels(subject, text)
+    text.field("Node-Selector", format_labels(spec["template"]["spec"].get("nodeSelector")))
+    write_labels(subject, text)
     text.row(f"Desired Number of Nodes Scheduled: {status.get('desiredNumberScheduled', 0)}")
     text.row(f"Current Number of Nodes Scheduled: {status.get('currentNumberScheduled', 0)}")
     text.row(f"Number of Nodes Scheduled with Up-to-date Pods: {status.get('updatedNumberScheduled', 0)}")
     text.row(f"Number of Nodes Scheduled with Available Pods: {status.get('numberAvailable', 0)}")
     text.row(f"Number of Nodes Misscheduled: {status.get('numberMisscheduled', 0)}")
-    text.field("Pods Status", counts(subject, chosen))
+    text.field("Pods Status", phase_counts(subject, chosen))
     template(text, spec["template"])
 
 
 @describes("batch", "Job")
 def job(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
-    _names(subject, text)
+    write_names(subject, text)
     text.field("Selector", selector_text(spec.get("selector")))
-    _labels(subject, text)
-    controlled(text, subject.meta)
-    _given(text, spec, {"Parallelism": "parallelism"})
+    write_labels(subject, text)
+    write_controlled_by(text, subject.meta)
+    _optional_fields(text, spec, {"Parallelism": "parallelism"})
     text.field("Completions", spec.get("completions", "<unset>"))
     more = {"Completion Mode": "completionMode", "Suspend": "suspend", "Backoff Limit": "backoffLimit"}
-    _given(text, spec, more | {"TTL Seconds After Finished": "ttlSecondsAfterFinished"})
+    _optional_fields(text, spec, more | {"TTL Seconds After Finished": "ttlSecondsAfterFinished"})
     start, end = status.get("startTime"), status.get("completionTime")
     if start:
-        text.field("Start Time", written(start))
+        text.field("Start Time", format_local_time(start))
     if end:
-        text.field("Completed At", written(end))
+        text.field("Completed At", format_local_time(end))
     if start and end:
-        text.field("Duration", duration((parsed(end) - parsed(start)).total_seconds()))
+        text.field("Duration", duration((parse_timestamp(end) - parse_timestamp(start)).total_seconds()))
     if "activeDeadlineSeconds" in spec:
         text.field("Active Deadline Seconds", f"{spec['activeDeadlineSeconds']}s")
     ready = f" ({status['ready']} Ready)" if "ready" in status else ""
@@ -209,7 +198,7 @@ def job(subject: Subject, text: Text) -> None:
     template(text, spec["template"])
 
 
-def _given(text: Text, spec: Object, fields: dict[str, str]) -> None:
+def _optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
     """Fields that are left out if they are not set."""
     for title, field in fields.items():
         if field in spec:
@@ -225,11 +214,11 @@ def _indexes(found: str) -> str:
 @describes("batch", "CronJob")
 def cron_job(subject: Subject, text: Text) -> None:
     spec, status = subject.spec, subject.status
-    _names(subject, text)
-    _labels(subject, text)
+    write_names(subject, text)
+    write_labels(subject, text)
     text.field("Schedule", spec["schedule"])
     text.field("Concurrency Policy", spec.get("concurrencyPolicy", ""))
-    text.field("Suspend", titled(spec.get("suspend")))
+    text.field("Suspend", format_bool(spec.get("suspend")))
     text.field("Successful Job History Limit", spec.get("successfulJobsHistoryLimit", "<unset>"))
     text.field("Failed Job History Limit", spec.get("failedJobsHistoryLimit", "<unset>"))
     text.field("Starting Deadline Seconds", _seconds(spec.get("startingDeadlineSeconds")))
@@ -241,7 +230,7 @@ def cron_job(subject: Subject, text: Text) -> None:
         text.field("Active Deadline Seconds", _seconds(made["activeDeadlineSeconds"]))
     template(text, made["template"])
     last = status.get("lastScheduleTime")
-    text.field("Last Schedule Time", written(last) if last else "<unset>")
+    text.field("Last Schedule Time", format_local_time(last) if last else "<unset>")
     text.field("Active Jobs", commas([each["name"] for each in status.get("active") or []]) or "<none>")
 
 

@@ -20,9 +20,9 @@ def nodes(session: Session, line: Line) -> list[Item]:
     flags, words = line.flags, line.words
     if not words and not flags.is_given("selector"):
         usage = line.command.rpartition(" ")[2]
-        raise line.misused(f"USAGE: {usage} NODE [flags]")
+        raise line.usage_error(f"USAGE: {usage} NODE [flags]")
     if words and flags.selector:
-        raise line.misused("error: cannot specify both a node name and a --selector option")
+        raise line.usage_error("error: cannot specify both a node name and a --selector option")
     kind = session.kind("nodes")
     if flags.selector:
         return fetch(session, Place(kind), flags)
@@ -35,19 +35,19 @@ def nodes(session: Session, line: Line) -> list[Item]:
     return found
 
 
-def say(session: Session, item: Object, operation: str) -> None:
+def print_result(session: Session, item: Object, operation: str) -> None:
     """`node/a cordoned`"""
     name = f"{item['kind'].lower()}/{item['metadata']['name']}"
     session.say(f"{name} {operation}{_SUFFIXES[dry_run(session.flags)]}")
 
 
-def mark(session: Session, found: list[Item], *, unschedulable: bool) -> None:
+def set_schedulability(session: Session, found: list[Item], *, unschedulable: bool) -> None:
     """Cordon or uncordon nodes. An error is printed, and the remaining nodes are still processed."""
     verb = "cordon" if unschedulable else "uncordon"
     how = dry_run(session.flags)
     for place, node, _ in found:
         if bool(node["spec"].get("unschedulable")) is unschedulable:
-            say(session, node, f"already {verb}ed")
+            print_result(session, node, f"already {verb}ed")
             continue
         try:
             if how != "client":
@@ -55,4 +55,4 @@ def mark(session: Session, found: list[Item], *, unschedulable: bool) -> None:
         except ApiError as error:
             session.warn(f'error: unable to {verb} node "{place.name}": {error.message}')
             continue
-        say(session, node, f"{verb}ed")
+        print_result(session, node, f"{verb}ed")

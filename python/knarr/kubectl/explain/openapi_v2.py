@@ -14,11 +14,11 @@ from knarr.kubectl.session import Object
 
 _WIDTH: Final = 80
 _BULLET: Final = re.compile(r"(\d+\.?|-|\*)\s")
-_LEVEL: Final = 3
-_ABOUT: Final = 5
+_FIELD_INDENT: Final = 3
+_DESCRIPTION_INDENT: Final = 5
 
 
-class OldExplainer:
+class V2Explainer:
     """recursive: list the fields of fields, without descriptions."""
 
     def __init__(self, document: Object, *, recursive: bool) -> None:
@@ -77,9 +77,9 @@ class OldExplainer:
         if path and (has_fields or chain[-1].get("type")):
             said = f"{'RESOURCE: ' if has_fields else 'FIELD:    '}{path[-1]} <{self._type(schema)}>\n\n"
         abouts = [each.get("description") or "" for each in chain]
-        parts = [("\n" if at else "") + _indented(about, _ABOUT) for at, about in enumerate(abouts) if about]
-        said += "DESCRIPTION:\n" + ("".join(parts) or _indented("<empty>", _ABOUT))
-        return said + ("\nFIELDS:\n" + self._fields(chain[-1], _LEVEL, ()) if has_fields else "")
+        parts = [("\n" if at else "") + _indent(about, _DESCRIPTION_INDENT) for at, about in enumerate(abouts) if about]
+        said += "DESCRIPTION:\n" + ("".join(parts) or _indent("<empty>", _DESCRIPTION_INDENT))
+        return said + ("\nFIELDS:\n" + self._fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
 
     def _fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
         """known: the schemas that this one is in."""
@@ -90,19 +90,21 @@ class OldExplainer:
             said += f"{' ' * indent}{name}\t<{self._type(field)}>"
             if self._recursive:
                 *_, inner = self._chain(field)
-                said += "\n" + ("" if id(inner) in known else self._fields(inner, indent + _LEVEL, (*known, id(inner))))
+                said += "\n" + (
+                    "" if id(inner) in known else self._fields(inner, indent + _FIELD_INDENT, (*known, id(inner)))
+                )
             else:
                 said += " -required-\n" if name in schema.get("required", ()) else "\n"
-                said += _indented(field.get("description") or "", indent + _ABOUT - _LEVEL) + "\n"
+                said += _indent(field.get("description") or "", indent + _DESCRIPTION_INDENT - _FIELD_INDENT) + "\n"
         return said
 
 
-def _indented(text: str, indent: int) -> str:
-    lines = wrapped(text, _WIDTH - indent)
+def _indent(text: str, indent: int) -> str:
+    lines = wrap(text, _WIDTH - indent)
     return "".join(f"{' ' * indent}{line}\n" if line else "\n" for line in lines)
 
 
-def wrapped(text: str, width: int) -> list[str]:
+def wrap(text: str, width: int) -> list[str]:
     """Join the lines of paragraphs, and break them at spaces. Code, lists and empty lines stay as they are."""
     found: list[str] = []
     words: list[str] = []

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from knarr.kits.text.gofmt import plain
+from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.session import Object
 
 _WIDTH: Final = 80
@@ -36,10 +36,10 @@ class Explainer:
 
     def text(self, schema: Object, path: Sequence[str], known: frozenset[str] = frozenset()) -> str:
         """The explanation of the field at a path, or "" if there is no such field."""
-        name, resolved = self._resolved(schema)
+        name, resolved = self._resolve(schema)
         if not path:
             fields = self._fields(schema, 1)
-            about = _indented(wrapped(self._description(schema) or "<empty>", _WIDTH - 4), 4)
+            about = _indent(wrap(self._description(schema) or "<empty>", _WIDTH - 4), 4)
             return f"DESCRIPTION:\n{about}\n" + (f"FIELDS:\n{fields}" if fields else "")
         if name in known:
             return ""
@@ -54,7 +54,7 @@ class Explainer:
             return self.text(inner, path, known)
         return next(filter(None, (self.text(part, path, known) for part in resolved.get("allOf") or [])), "")
 
-    def _resolved(self, schema: Object) -> tuple[str, Object]:
+    def _resolve(self, schema: Object) -> tuple[str, Object]:
         """The schema that a `$ref` names. The name is "" if there is none."""
         name = schema.get("$ref") or ""
         found = self._document
@@ -69,12 +69,12 @@ class Explainer:
                 yield resolved[field]
 
     def _description(self, schema: Object) -> str:
-        _, resolved = self._resolved(schema)
+        _, resolved = self._resolve(schema)
         own = resolved.get("description")
         return (f"{own}\n" if own else "") + "".join(map(self._description, self._parts(resolved)))
 
     def _fields(self, schema: Object, level: int, known: frozenset[str] = frozenset()) -> str:
-        name, resolved = self._resolved(schema)
+        name, resolved = self._resolve(schema)
         if name in known:
             return ""
         known |= {name} if name else set()
@@ -94,8 +94,8 @@ class Explainer:
             said += f"\n{indent}enum: {', '.join(values[:_ENUM_MAX])}{', ....' if len(values) > _ENUM_MAX else ''}"
         if self._recursive:
             return f"{said}\n"
-        about = wrapped(schema.get("description") or "<no description>", _WIDTH - 2 - len(indent))
-        return f"{said}\n{_indented(about, len(indent) + 2)}\n\n"
+        about = wrap(schema.get("description") or "<no description>", _WIDTH - 2 - len(indent))
+        return f"{said}\n{_indent(about, len(indent) + 2)}\n\n"
 
     def _type(self, schema: Object) -> str:
         """`string`, `[]Container`, `map[string]string`"""
@@ -106,7 +106,7 @@ class Explainer:
         parts = schema.get("allOf") or []
         if len(parts) == 1 and not schema.get("properties"):
             return self._type(parts[0])
-        name, resolved = self._resolved(schema)
+        name, resolved = self._resolve(schema)
         kind: str = resolved.get("type") or ""
         if name and (resolved is schema or kind in ("", "object")):
             return name.rpartition("/")[2].rpartition(".")[2] or "Object"
@@ -119,15 +119,15 @@ def _values(schema: Object) -> str:
 
 
 def _value(value: object) -> str:
-    return '""' if value == "" else plain(value)
+    return '""' if value == "" else format_value(value)
 
 
-def _indented(text: str, spaces: int) -> str:
+def _indent(text: str, spaces: int) -> str:
     pad = " " * spaces
     return pad + text.replace("\n", f"\n{pad}")
 
 
-def wrapped(text: str, width: int) -> str:
+def wrap(text: str, width: int) -> str:
     """Break lines at spaces. A word that is too long gets no line of its own. Source: mitchellh/go-wordwrap."""
     out, line, spaces, word = "", 0, "", ""
     for sign in text:

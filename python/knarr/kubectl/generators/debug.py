@@ -16,15 +16,15 @@ from typing import Any, Final, Literal
 
 from knarr.client.workloads import container_named
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.resource.local_patch import patched
+from knarr.kubectl.resource.local_patch import patch_locally
 from knarr.kubectl.session import Object
 
 Style = Literal["ephemeral", "copy", "node"]
 
 PROFILES: Final = ("legacy", "general", "baseline", "restricted", "netadmin", "sysadmin")
 #: Profiles whose pods on a node share its network, processes and IPC, and those that also see its files.
-_IN_HOST: Final = ("legacy", "general", "netadmin", "sysadmin")
-_WITH_FILES: Final = ("legacy", "general", "sysadmin")
+_HOST_NAMESPACE_PROFILES: Final = ("legacy", "general", "netadmin", "sysadmin")
+_HOST_ROOT_PROFILES: Final = ("legacy", "general", "sysadmin")
 _RESTRICTED: Final[Object] = {
     "allowPrivilegeEscalation": False,
     "capabilities": {"drop": ["ALL"]},
@@ -35,7 +35,7 @@ _PROBES: Final = {"liveness": "livenessProbe", "readiness": "readinessProbe", "s
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class DebugOptions:
     """The options of `kubectl debug`.
     command: for the container; with arguments_only, arguments for its own command.
     images: new images for the containers of a copy, `*` for all.
@@ -57,14 +57,14 @@ class Wanted:
     custom: Mapping[str, Any] = field(default_factory=dict)
 
 
-def ephemeral(wanted: Wanted, name: str, target: str) -> Object:
+def ephemeral_container(wanted: DebugOptions, name: str, target: str) -> Object:
     """target: the container whose processes the new one shall see."""
     container = _new_container(wanted, name) | ({"targetContainerName": target} if target else {})
     _apply_profiles(container, wanted, "ephemeral")
     return container
 
 
-def node_pod(wanted: Wanted, node: str, pod: str, name: str) -> Object:
+def node_pod(wanted: DebugOptions, node: str, pod: str, name: str) -> Object:
     container = _new_container(wanted, name)
     spec: Object = {
         "containers": [container],
@@ -72,9 +72,9 @@ def node_pod(wanted: Wanted, node: str, pod: str, name: str) -> Object:
         "restartPolicy": "Never",
         "tolerations": [{"operator": "Exists"}],
     }
-    if wanted.profile in _IN_HOST:
+    if wanted.profile in _HOST_NAMESPACE_PROFILES:
         spec |= {"hostNetwork": True, "hostPID": True, "hostIPC": True}
-    if wanted.profile in _WITH_FILES:
+    if wanted.profile in _HOST_ROOT_PROFILES:
         spec["volumes"] = [{"name": "host-root", "hostPath": {"path": "/"}}]
         container["volumeMounts"] = [{"name": "host-root", "mountPath": "/host"}]
     _apply_profiles(container, wanted, "node")
@@ -82,7 +82,7 @@ def node_pod(wanted: Wanted, node: str, pod: str, name: str) -> Object:
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": pod, "labels": labels}, "spec": spec}
 
 
-def copied(wanted: Wanted, pod: Object, name: str, container: str) -> Object:
+def copy_pod(wanted: DebugOptions, pod: Object, name: str, container: str) -> Object:
     """name: of the copy. container: a new one, or one of the pod that is changed; "": only the images change. Raises
     CommandError."""
     spec = deepcopy(pod["spec"])
@@ -110,7 +110,7 @@ def may_lack_rights(pod: Object, container: Object) -> bool:
     return bool((pod["spec"].get("securityContext") or {}).get("runAsUser") and user != 0 and granted)
 
 
-def _new_container(wanted: Wanted, name: str) -> Object:
+def _new_container(wanted: DebugOptions, name: str) -> Object:
     container: Object = {"name": name, "image": wanted.image, "terminationMessagePolicy": "File"}
     container |= {"stdin": True} if wanted.stdin else {}
     container |= {"tty": True} if wanted.tty else {}
@@ -118,7 +118,7 @@ def _new_container(wanted: Wanted, name: str) -> Object:
     return container
 
 
-def _changed_container(wanted: Wanted, pod: Object, name: str) -> Object:
+def _changed_container(wanted: DebugOptions, pod: Object, name: str) -> Object:
     container = container_named(pod, name)
     if container is None:
         if not wanted.image:
@@ -134,7 +134,7 @@ def _changed_container(wanted: Wanted, pod: Object, name: str) -> Object:
     return container
 
 
-def _configure(container: Object, wanted: Wanted) -> None:
+def _configure(container: Object, wanted: DebugOptions) -> None:
     if wanted.command:
         container["args" if wanted.arguments_only else "command"] = list(wanted.command)
     if wanted.environment:
@@ -143,12 +143,12 @@ def _configure(container: Object, wanted: Wanted) -> None:
         container["imagePullPolicy"] = wanted.pull_policy
 
 
-def _apply_profiles(container: Object, wanted: Wanted, style: Style) -> None:
+def _apply_profiles(container: Object, wanted: DebugOptions, style: Style) -> None:
     _restrict(container, wanted.profile, style)
     if wanted.custom:
         pod = {"apiVersion": "v1", "kind": "Pod", "spec": {"containers": [container]}}
         patch = {"spec": {"containers": [{**wanted.custom, "name": container["name"]}]}}
-        container |= patched(pod, patch, "strategic")["spec"]["containers"][0]
+        container |= patch_locally(pod, patch, "strategic")["spec"]["containers"][0]
 
 
 def _restrict(container: Object, profile: str, style: Style) -> None:
@@ -166,7 +166,7 @@ def _restrict(container: Object, profile: str, style: Style) -> None:
         capabilities["add"] = [*(capabilities.get("add") or []), *added]
 
 
-def _trim(pod: Object, wanted: Wanted) -> None:
+def _trim(pod: Object, wanted: DebugOptions) -> None:
     """Remove what makes the copy a part of the application: Services find it by its labels, and probes restart it."""
     meta, spec = pod["metadata"], pod["spec"]
     if wanted.profile == "legacy":

@@ -15,8 +15,8 @@ from knarr.client.protocol import Resource
 from knarr.codec import JsonError, Quantity, QuantityError, json_dumps, json_loads
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, formatted, printer
-from knarr.kubectl.resource.local_patch import patched
+from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, format_printer, printer
+from knarr.kubectl.resource.local_patch import patch_locally
 from knarr.kubectl.resource.mutation import LAST_APPLIED, SAVE_CONFIG, VALIDATE, field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
@@ -34,7 +34,7 @@ def name_of(line: Line) -> str:
     """The one word before a `--`. Raises UsageError."""
     words = line.before_dash
     if len(words) != 1:
-        raise line.misused(f"exactly one NAME is required, got {len(words)}")
+        raise line.usage_error(f"exactly one NAME is required, got {len(words)}")
     return words[0]
 
 
@@ -58,14 +58,14 @@ def draft(session: Session, resource: Resource, meta: Object, **fields: Any) -> 
 def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
     """Send a draft, and print the result. failure: how the message begins if the server refuses it. Raises
     CommandError, or ApiError without `failure`."""
-    show = made_printer(session, done)
+    show = draft_printer(session, done)
     show(send(session, resource, item, failure))
 
 
-def made_printer(session: Session, done: str) -> Printer:
+def draft_printer(session: Session, done: str) -> Printer:
     """Like `printer`. The fields in JSON have the order of Kubernetes' types, as in all objects that kubectl makes."""
     if session.flags.output == "json":
-        return formatted(session, "json", sort=False)
+        return format_printer(session, "json", sort=False)
     return printer(session, done)
 
 
@@ -146,7 +146,7 @@ OVERRIDES: Final = (
 )
 
 
-def overridden(item: Object, flags: Flags) -> Object:
+def apply_overrides(item: Object, flags: Flags) -> Object:
     """The object with the changes of --overrides. Raises CommandError."""
     if not flags.overrides:
         return item
@@ -156,4 +156,4 @@ def overridden(item: Object, flags: Flags) -> Object:
         raise CommandError(str(error)) from None
     if flags.override_type not in ("json", "merge", "strategic"):
         raise CommandError(f"invalid override type: {flags.override_type}")
-    return patched(item, patch, flags.override_type)
+    return patch_locally(item, patch, flags.override_type)

@@ -39,7 +39,7 @@ def literals(given: Iterable[str]) -> Iterator[Entry]:
 
 def files(given: Iterable[str]) -> Iterator[Entry]:
     for source in given:
-        key, name = _named(source)
+        key, name = _parse_file_source(source)
         path = Path(name)
         _check_exists(path, name)
         if not path.is_dir():
@@ -65,7 +65,7 @@ def variables(given: Iterable[str], kind: str) -> Iterator[Entry]:
                 yield entry
 
 
-def _named(source: str) -> tuple[str, str]:
+def _parse_file_source(source: str) -> tuple[str, str]:
     """The key and the path."""
     key, equals, name = source.partition("=")
     if not equals:

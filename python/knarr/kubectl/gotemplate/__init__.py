@@ -90,14 +90,14 @@ def _tokens(source: str) -> list[Token]:
         while not (end := re.compile(r"(\s+-)?\}\}").match(source, at)):
             token = _TOKEN.match(source, at)
             if not token:
-                raise _error(source, at, _unreadable(source[at : at + 1]))
+                raise _error(source, at, _lex_error(source[at : at + 1]))
             at = token.end()
             found.append(Token(token.lastgroup or "", token[0], token.start()))
         found.append(Token("end", "}}", at))
         at, trim = end.end(), bool(end[1])
 
 
-def _unreadable(sign: str) -> str:
+def _lex_error(sign: str) -> str:
     known = {"": "unclosed action", '"': "unterminated quoted string", "`": "unterminated raw quoted string"}
     return known.get(sign, f"unrecognized character in action: U+{ord(sign or ' '):04X} '{sign}'")
 
@@ -133,7 +133,7 @@ class _Parser:
     def _end(self, context: str) -> None:
         token = self._next()
         if token.text != "}}":
-            raise self.fail(f"unexpected {_said(token)} in {context}")
+            raise self.fail(f"unexpected {_describe_token(token)} in {context}")
 
     # nodes
 
@@ -202,7 +202,7 @@ class _Parser:
     def _template(self, word: str, start: Token) -> nodes.Node | None:
         token = self._next()
         if token.kind not in ("string", "raw"):
-            raise self.fail(f"unexpected {_said(token)} in {word} clause")
+            raise self.fail(f"unexpected {_describe_token(token)} in {word} clause")
         name = self._string(token)
         pipe = self._pipe(word) if word != "define" and self._peek().text != "}}" else None
         self._end(f"{word} clause")
@@ -217,7 +217,7 @@ class _Parser:
 
     def _pipe(self, context: str) -> nodes.Pipe:
         start = self._peek()
-        declared, assigns = self._declared(context)
+        declared, assigns = self._declarations(context)
         commands = [self._call(context)]
         while self._peek().text == "|":
             self._at += 1
@@ -225,7 +225,7 @@ class _Parser:
         end = self._peek().at
         return nodes.Pipe(commands, declared, assigns, start.at, self._source[start.at : end].strip())
 
-    def _declared(self, context: str) -> tuple[list[str], bool]:
+    def _declarations(self, context: str) -> tuple[list[str], bool]:
         """`$x :=`, `$x =`, `$index, $item :=`"""
         start, names = self._at, list[str]()
         while self._peek().kind == "variable":
@@ -301,7 +301,7 @@ class _Parser:
                     return int(text, 0)
                 except ValueError:
                     return float(text)
-        raise self.fail(f"unexpected {_said(token)} in {context}")
+        raise self.fail(f"unexpected {_describe_token(token)} in {context}")
 
     def _string(self, token: Token) -> str:
         if token.kind == "raw":
@@ -311,7 +311,7 @@ class _Parser:
         return text
 
 
-def _said(token: Token) -> str:
+def _describe_token(token: Token) -> str:
     return f"<{token.text}>" if token.text else "EOF"
 
 

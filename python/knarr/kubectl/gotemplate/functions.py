@@ -9,7 +9,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 from urllib.parse import quote_plus
 
-from knarr.kits.text.gofmt import plain, sprint, sprintf, type_name
+from knarr.kits.text.gofmt import format_value, sprint, sprintf, type_name
 
 #: A field that an object does not have.
 MISSING: Final = object()
@@ -37,7 +37,7 @@ def _equal(first: Any, *others: Any) -> bool:
         if first is not None and other is not None:
             _check_comparable(first, other)
         if isinstance(first, dict | list) and isinstance(other, dict | list):
-            raise FunctionError(f"non-comparable type {plain(first)}: {type_name(first)}")
+            raise FunctionError(f"non-comparable type {format_value(first)}: {type_name(first)}")
         if first == other:
             return True
     return False
@@ -77,7 +77,7 @@ def _print(*values: Any) -> str:
 
 
 def _println(*values: Any) -> str:
-    return " ".join(map(plain, values)) + "\n"
+    return " ".join(map(format_value, values)) + "\n"
 
 
 def _printf(template: str, *values: Any) -> str:
@@ -149,7 +149,7 @@ def _exists(item: Any, *indexes: Any) -> bool:
         return False
 
 
-def _decoded(text: Any) -> str:
+def _base64decode(text: Any) -> str:
     """kubectl adds this function to Go's."""
     if not isinstance(text, str):
         raise FunctionError("invalid value; expected string")
@@ -182,5 +182,5 @@ FUNCTIONS: Final[Mapping[str, Callable[..., Any]]] = {
     "html": _html,
     "urlquery": _urlquery,
     "exists": _exists,
-    "base64decode": _decoded,
+    "base64decode": _base64decode,
 }

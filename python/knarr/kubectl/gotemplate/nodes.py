@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr.kits.text.gofmt import plain, quoted
+from knarr.kits.text.gofmt import format_value, quoted
 from knarr.kubectl.gotemplate.functions import FUNCTIONS, MISSING, FunctionError, is_true
 
 
@@ -138,7 +138,7 @@ class Call(Operand):
                 raise self.fail(f"can't give argument to non-function {self.function.text}")
             return self.function.value(state, dot)
         if self.function in ("and", "or"):
-            return self._first(state, dot, piped)
+            return self._short_circuit(state, dot, piped)
         arguments = [argument.value(state, dot) for argument in self.arguments]
         values = [None if value is MISSING else value for value in [*arguments, *piped]]
         try:
@@ -148,7 +148,7 @@ class Call(Operand):
         except TypeError:
             raise self.fail(f"wrong number of args for {self.function}: got {len(values)}") from None
 
-    def _first(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
+    def _short_circuit(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
         """Evaluate `and` or `or`, stopping at the argument that decides the result."""
         value: Any = None
         for argument in self.arguments:
@@ -194,7 +194,7 @@ class Action(Node):
     def run(self, state: State, dot: Any) -> None:
         value = self.pipe.value(state, dot)
         if not self.pipe.declared:
-            state.out.append("<no value>" if value is MISSING else plain(value))
+            state.out.append("<no value>" if value is MISSING else format_value(value))
 
 
 @dataclass(slots=True)
@@ -253,7 +253,7 @@ class Range(Node):
                 return [(each, each) for each in range(value)]
         if value is MISSING:
             return []
-        raise self.pipe.fail(f"range can't iterate over {plain(value)}")
+        raise self.pipe.fail(f"range can't iterate over {format_value(value)}")
 
 
 @dataclass(slots=True)

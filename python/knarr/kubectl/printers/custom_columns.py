@@ -5,11 +5,11 @@ Source: kubectl `pkg/cmd/get/customcolumn.go`.
 
 from __future__ import annotations
 
-from knarr.client.jsonpath import JsonPath, PathError, relaxed
-from knarr.kits.text.gofmt import plain
+from knarr.client.jsonpath import JsonPath, PathError, normalize_path
+from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.printers.output import Printer, items_of
-from knarr.kubectl.printers.tabwriter import Table, visible
+from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.session import Object, Session
 
 
@@ -21,7 +21,7 @@ def columns(session: Session, output: str) -> Printer:
         raise CommandError("custom-columns format specified but no custom columns given")
     pairs = _from_file(session, argument) if name == "custom-columns-file" else _from_words(argument)
     try:
-        paths = [JsonPath(relaxed(path)) for _, path in pairs]
+        paths = [JsonPath(normalize_path(path)) for _, path in pairs]
     except PathError as error:
         raise CommandError(str(error)) from None
     table = Table()
@@ -68,5 +68,5 @@ def _cell(path: JsonPath, item: Object) -> str:
         found = path.find(item)
     except PathError as error:
         raise CommandError(str(error)) from None
-    cells = [visible(plain(value)) for values in found for value in values]
+    cells = [escape_controls(format_value(value)) for values in found for value in values]
     return ",".join(([] if found and found[0] else ["<none>"]) + cells)

@@ -36,7 +36,7 @@ def check(line: Line, command: str) -> str:
     return line.words[0] if line.words else ""
 
 
-def measured(session: Session, path: str, name: str, query: Params) -> list[Object]:
+def fetch_metrics(session: Session, path: str, name: str, query: Params) -> list[Object]:
     """The metrics of one object, or of all that are selected. path: behind the API's version. Raises ApiError, and
     CommandError if the cluster has no such API."""
     groups = session.get("/apis")["groups"]
@@ -50,7 +50,7 @@ def measured(session: Session, path: str, name: str, query: Params) -> list[Obje
     return found
 
 
-def used(amounts: Iterable[Mapping[str, str | Quantity]]) -> Usage:
+def total_usage(amounts: Iterable[Mapping[str, str | Quantity]]) -> Usage:
     """The sum of cpu, memory and swap."""
     total = {"cpu": _ZERO, "memory": _ZERO, "swap": _ZERO}
     for each in amounts:

@@ -11,7 +11,7 @@ from functools import cache
 from typing import Final
 
 from knarr.codec import json_dumps, yaml_dump
-from knarr.kits.text.gofmt import ordered
+from knarr.kits.text.gofmt import sort_keys
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
@@ -58,13 +58,13 @@ def printer(session: Session, operation: str) -> Printer:
         operation += " (dry run)" if how == "client" else " (server dry run)"
     if flags.output in ("", "name"):
         if flags.template:
-            return formatted(session, "go-template")
+            return format_printer(session, "go-template")
         said = "" if flags.output else f" {operation}"
         return lambda item: session.say(name_of(item) + said)
-    return formatted(session, flags.output)
+    return format_printer(session, flags.output)
 
 
-def formatted(session: Session, output: str, allowed: tuple[str, ...] = _FORMATS, *, sort: bool = True) -> Printer:
+def format_printer(session: Session, output: str, allowed: tuple[str, ...] = _FORMATS, *, sort: bool = True) -> Printer:
     """The printer for an output format. sort: in JSON, kubectl sorts the fields of most objects, but not of all. Raises
     CommandError."""
     name, _, argument = (output.lower() if output.lower() in ("json", "name", "yaml") else output).partition("=")
@@ -90,7 +90,7 @@ def _encoder(session: Session, name: str, *, sort: bool) -> Printer:
         nonlocal count
         count += 1
         session.say("---\n" if count > 1 and name == "yaml" else "", end="")
-        session.say(encoded(shown(item, session.flags), name, sort=sort), end="")
+        session.say(encode(hide_managed_fields(item, session.flags), name, sort=sort), end="")
 
     return show
 
@@ -101,11 +101,11 @@ def items_of(item: Object) -> list[Object]:
     return items if isinstance(items, list) else [item]
 
 
-def encoded(item: Object, output: str, *, sort: bool = True) -> str:
+def encode(item: Object, output: str, *, sort: bool = True) -> str:
     """Encode an object as JSON or YAML."""
     if output == "yaml":
         return yaml_dump(item)
-    return json_dumps(ordered(item) if sort else _kind_first(item), indent=4).decode() + "\n"
+    return json_dumps(sort_keys(item) if sort else _kind_first(item), indent=4).decode() + "\n"
 
 
 def _kind_first(item: Object) -> Object:
@@ -115,12 +115,12 @@ def _kind_first(item: Object) -> Object:
     return {key: item[key] for key in ("kind", "apiVersion") if key in item} | item
 
 
-def shown(item: Object, flags: Flags) -> Object:
+def hide_managed_fields(item: Object, flags: Flags) -> Object:
     """Remove managedFields, unless --show-managed-fields is set."""
     if flags.show_managed_fields:
         return item
     if "items" in item:
-        return item | {"items": [shown(each, flags) for each in item["items"]]}
+        return item | {"items": [hide_managed_fields(each, flags) for each in item["items"]]}
     meta = {key: value for key, value in (item.get("metadata") or {}).items() if key != "managedFields"}
     return item | {"metadata": meta} if "metadata" in item else item
 

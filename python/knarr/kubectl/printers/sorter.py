@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from knarr.client.jsonpath import JsonPath, PathError, relaxed
+from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.printers.pdqsort import pdqsorted
@@ -34,7 +34,7 @@ def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T
     if not things:
         return []
     try:
-        field = relaxed(path)
+        field = normalize_path(path)
         parsed = JsonPath(field)
         found = [parsed.find(item) for item in objects]
     except PathError as error:

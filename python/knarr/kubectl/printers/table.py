@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from knarr.kits.text.gofmt import plain
-from knarr.kubectl.printers.tabwriter import Table, visible
+from knarr.kits.text.gofmt import format_value
+from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.session import Object, Place, Session
 
 
@@ -80,6 +80,6 @@ class Rows:
 def _cell(value: Any) -> str:
     """The first line of a text."""
     if not isinstance(value, str):
-        return "" if value is None else plain(value)
+        return "" if value is None else format_value(value)
     first, *more = value.replace("\f", "\n").replace("\r", "\n").split("\n", 1)
-    return visible(first) + ("..." if more else "")
+    return escape_controls(first) + ("..." if more else "")

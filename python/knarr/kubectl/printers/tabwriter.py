@@ -47,5 +47,5 @@ class Table:
         return "".join("".join([*cells, *row[-1:]]) + "\n" for cells, row in zip(padded, known, strict=True))
 
 
-def visible(text: str) -> str:
+def escape_controls(text: str) -> str:
     return text.replace("\x1b", "^[").replace("\r", "\\r")

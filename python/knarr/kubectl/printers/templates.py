@@ -9,7 +9,7 @@ import json
 from collections.abc import Callable
 from typing import Final
 
-from knarr.kits.text.gofmt import plain, quoted, source
+from knarr.kits.text.gofmt import format_go_syntax, format_value, quoted
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Object, Session
 
@@ -50,7 +50,7 @@ def _jsonpath(template: str, allow_missing: bool, *, as_json: bool) -> Template:
             raise CommandError(
                 f"error executing jsonpath {quoted(template)}: Error executing template: {error}. "
                 f"Printing more information for debugging the template:\n\ttemplate was:\n\t\t{template}\n"
-                f"\tobject given to jsonpath engine was:\n\t\t{source(item)}\n\n\n"
+                f"\tobject given to jsonpath engine was:\n\t\t{format_go_syntax(item)}\n\n\n"
             ) from None
 
     return show
@@ -73,7 +73,7 @@ def _go_template(session: Session, template: str, allow_missing: bool) -> Templa
             session.say(
                 f"Error executing template: {said}. Printing more information for debugging the template:\n"
                 f"\ttemplate was:\n\t\t{template}\n\traw data was:\n\t\t{data}\n"
-                f"\tobject given to template engine was:\n\t\t{plain(item)}\n"
+                f"\tobject given to template engine was:\n\t\t{format_value(item)}\n"
             )
             raise CommandError(f"error executing template {quoted(template)}: {said}") from None
 

@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterator, Sequence
 
 from knarr.client.errors import NotFound
 from knarr.codec import json_dumps
-from knarr.kits.text.gofmt import ordered
+from knarr.kits.text.gofmt import sort_keys
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flags
 from knarr.kubectl.printers.output import items_of
 from knarr.kubectl.printers.table import Rows, as_table
-from knarr.kubectl.resource.builder import pages, selectors, typed
+from knarr.kubectl.resource.builder import pages, selectors, with_type_meta
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
 #: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" if it is not to be printed.
@@ -45,7 +45,7 @@ def watch(session: Session, flags: Flags, targets: Sequence[Place], printer: Cal
             show(page | {"rows": []} if flags.watch_only else page, event)
         elif not flags.watch_only:
             for item in items_of(page):
-                show(item if target.name else typed(item, page), event)
+                show(item if target.name else with_type_meta(item, page), event)
     sys.stdout.flush()
     if len(targets) > 1:
         raise CommandError(
@@ -90,7 +90,7 @@ def _events(session: Session, printer: Callable[[Object], None]) -> Show:
         if not event or output == "name":
             printer(item)
         elif output == "json":
-            session.say(json_dumps({"type": event, "object": ordered(item)}).decode())
+            session.say(json_dumps({"type": event, "object": sort_keys(item)}).decode())
         else:
             printer({"type": event, "object": item})
 

@@ -83,36 +83,36 @@ class Server:
         # the client has gone, or this server stops; asyncio would log both
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             try:
-                await self._answer(await read_head(reader), reader, writer)
+                await self._handle(await read_head(reader), reader, writer)
             except (ValueError, asyncio.LimitOverrunError):
-                _say(writer, HTTPStatus.BAD_REQUEST)
+                _respond(writer, HTTPStatus.BAD_REQUEST)
             await writer.drain()
         writer.close()
 
-    async def _answer(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _handle(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         method, target, _ = head.first
         path, mark, query = target.partition("?")
         path = unquote(path)
         if not path.startswith("/"):
-            return _say(writer, HTTPStatus.BAD_REQUEST)
+            return _respond(writer, HTTPStatus.BAD_REQUEST)
         clean = normpath(f"/{path.lstrip('/')}")
         clean += "/" if path.endswith("/") and clean != "/" else ""
         if clean != path:  # or `/x/../api` would pass the filter as something else
-            return _say(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", quote(clean))])
+            return _respond(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", quote(clean))])
         if self._files is not None and path.startswith(self._static_prefix):
             return _send_file(writer, method, self._files, path.removeprefix(self._static_prefix))
         if not path.startswith(self._api_prefix):
-            return _say(writer, HTTPStatus.NOT_FOUND)
+            return _respond(writer, HTTPStatus.NOT_FOUND)
         if not self._api_prefix.startswith("/api"):
             path = f"/{path.removeprefix(self._api_prefix)}"
         host = re.sub(r":\d*$", "", head.get("host"))
         if self._filter is not None and not self._filter.accepts(method, path, host):
-            return _say(writer, HTTPStatus.FORBIDDEN)
+            return _respond(writer, HTTPStatus.FORBIDDEN)
         target = quote(self._server_path + path, safe="/:@!$&'()*+,;=~") + mark + query
         try:
             await self._forward(Head((method, target, "HTTP/1.1"), head.headers), reader, writer)
         except (OSError, EOFError, ValueError) as error:
-            _say(writer, HTTPStatus.INTERNAL_SERVER_ERROR, body=f"{error}\n".encode())
+            _respond(writer, HTTPStatus.INTERNAL_SERVER_ERROR, body=f"{error}\n".encode())
 
     async def _forward(self, head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         from_server, to_server, identity = await self._upstream.open()
@@ -180,7 +180,7 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter | Non
 # ---- own responses ----
 
 
-def _say(
+def _respond(
     writer: asyncio.StreamWriter,
     status: HTTPStatus,
     headers: Iterable[tuple[str, str]] = (),
@@ -201,7 +201,7 @@ def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: st
     """A file, the index.html of a folder, or the list of its files."""
     found = folder / name
     if found.is_dir() and name and not name.endswith("/"):
-        return _say(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", f"{quote(found.name)}/")])
+        return _respond(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", f"{quote(found.name)}/")])
     if found.is_dir() and (found / "index.html").is_file():
         found /= "index.html"
     if found.is_dir():
@@ -212,9 +212,9 @@ def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: st
     elif found.is_file():
         kind, body = guess_type(found.name)[0] or "application/octet-stream", found.read_bytes()
     else:
-        return _say(writer, HTTPStatus.NOT_FOUND)
+        return _respond(writer, HTTPStatus.NOT_FOUND)
     kind += "; charset=utf-8" if kind.startswith("text/") else ""
-    _say(writer, HTTPStatus.OK, [("Content-Type", kind)], body, send_body=method != "HEAD")
+    _respond(writer, HTTPStatus.OK, [("Content-Type", kind)], body, send_body=method != "HEAD")
 
 
 async def run(server: Server, address: str, port: int, started: Callable[[str], None], unix_socket: str = "") -> None:

@@ -8,7 +8,7 @@ from knarr.client.errors import NotFound
 from knarr.client.workloads import default_container
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.remote.streams import attach_or_log
-from knarr.kubectl.resource.delete import How, deleted_message, remove
+from knarr.kubectl.resource.delete import DeleteOptions, deleted_message, remove
 from knarr.kubectl.resource.watch import states
 from knarr.kubectl.session import Object, Place, Session
 
@@ -24,20 +24,20 @@ def run_attached(session: Session, pod: Object, propagation: str, *, with_servic
         _run(session, place)
     finally:
         if session.flags.rm:
-            _delete(session, place, How(propagation))
+            _delete(session, place, DeleteOptions(propagation))
             if with_service:
-                _delete(session, Place(session.kind("services"), namespace, name), How(propagation))
+                _delete(session, Place(session.kind("services"), namespace, name), DeleteOptions(propagation))
 
 
 def _run(session: Session, place: Place) -> None:
     flags = session.flags
-    pod = _until(session, place, _can_attach)
+    pod = _wait_for(session, place, _can_attach)
     container = default_container(pod, None if flags.quiet else session.warn)
     attach_or_log(session, place, container, stdin=flags.stdin, tty=flags.tty, quiet=flags.quiet)
     if flags.leave_stdin_open or flags.restart not in ("Never", "OnFailure"):
         return
     ends = ("Succeeded",) if flags.restart == "OnFailure" else _ENDED
-    pod = _until(session, place, lambda found: found["status"].get("phase") in ends)
+    pod = _wait_for(session, place, lambda found: found["status"].get("phase") in ends)
     if pod["status"]["phase"] == "Failed":
         _fail(session, place, pod)
 
@@ -49,7 +49,7 @@ def _can_attach(pod: Object) -> bool:
     return phase in _ENDED or (phase == "Running" and conditions.get("Ready") == "True")
 
 
-def _until(session: Session, place: Place, test: Callable[[Object], bool]) -> Object:
+def _wait_for(session: Session, place: Place, test: Callable[[Object], bool]) -> Object:
     for pod in states(session, place, session.flags.pod_running_timeout):
         if pod is None:
             raise CommandError(f'pods "{place.name}" not found')
@@ -68,7 +68,7 @@ def _fail(session: Session, place: Place, pod: Object) -> None:
     raise Exit(ended["exitCode"])
 
 
-def _delete(session: Session, place: Place, how: How) -> None:
+def _delete(session: Session, place: Place, how: DeleteOptions) -> None:
     try:
         remove(session, place, how)
     except NotFound:

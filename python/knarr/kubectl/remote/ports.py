@@ -23,7 +23,7 @@ class Port(NamedTuple):
     remote: int
 
 
-def forwarded(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
+def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
     """item: what the user has named. If it is a Service, the words mean its ports. Raises CommandError, InputError."""
     service = item if item["kind"] == "Service" else None
     return [_read(word, service, pod) for word in words]
@@ -50,7 +50,7 @@ def _read(word: str, service: Object | None, pod: Object) -> Port:
         raise CommandError(f"invalid port format '{word}'")
     remote = remote if colon else local
     declared = service["spec"].get("ports") or [] if service else list(container_ports(pod))
-    number = int(remote) if remote.isdecimal() else _named(remote, service, pod)
+    number = int(remote) if remote.isdecimal() else _resolve_port_name(remote, service, pod)
     if not remote:
         raise CommandError("remote port cannot be empty")
     protocols = {port.get("protocol", "TCP") for port in declared if _number(port) == number}
@@ -73,7 +73,7 @@ def _port(side: str, text: str) -> int:
     return int(text)
 
 
-def _named(name: str, service: Object | None, pod: Object) -> int:
+def _resolve_port_name(name: str, service: Object | None, pod: Object) -> int:
     if service is None:
         return container_port(pod, name)
     for port in service["spec"].get("ports") or []:

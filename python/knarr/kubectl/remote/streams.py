@@ -48,7 +48,7 @@ def execute(
 ) -> None:
     """Run a command in a container until it ends. Raises Exit if it fails, CommandError, ApiError."""
     tty = stdin and tty and _has_terminal(session, quiet)
-    _talk(session, place, container, command, stdin=stdin, tty=tty)
+    _run_session(session, place, container, command, stdin=stdin, tty=tty)
 
 
 def attach(
@@ -79,7 +79,7 @@ def attach(
             "sensitive information passed through the command prompt.\n"
             "If you don't see a command prompt, try pressing enter."
         )
-    _talk(session, place, container, None, stdin=stdin, tty=tty)
+    _run_session(session, place, container, None, stdin=stdin, tty=tty)
     if tty and not quiet and pod["spec"].get("restartPolicy") == "Always":
         again = f"'{session.program} attach {place.name} -c {container} -i -t'"
         if found in (pod["spec"].get("ephemeralContainers") or []):
@@ -153,7 +153,7 @@ def check(session: Session, remote: Remote) -> None:
         raise Exit(remote.exit_code)
 
 
-def _talk(
+def _run_session(
     session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool
 ) -> None:
     remote = connect(session, place, container, command, stdin=stdin, tty=tty)

@@ -17,7 +17,7 @@ from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
 from knarr.files.documents import SUFFIXES, flatten, manifest_files
 from knarr.files.documents import documents as read_documents
-from knarr.kubectl.errors import CommandError, Several, raise_all
+from knarr.kubectl.errors import AggregateError, CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.mutation import record_cause
 from knarr.kubectl.session import JSON, Object, Params, Place, Session
@@ -98,7 +98,7 @@ def _split(session: Session, words: list[str]) -> tuple[list[tuple[str, str]], l
         example = f"'{get} resource/<resource_name>' instead of '{get} resource resource/<resource_name>'"
         raise CommandError(f"{said} (e.g. {example}")
     if not slashes:
-        return [], [kind for word in kinds for kind in _of_category(session, word)], words[1:]
+        return [], [kind for word in kinds for kind in _expand_category(session, word)], words[1:]
     pairs = []
     for word in words:
         kind, _, name = word.partition("/")
@@ -110,7 +110,7 @@ def _split(session: Session, words: list[str]) -> tuple[list[tuple[str, str]], l
     return pairs, [], []
 
 
-def _of_category(session: Session, word: str) -> list[str]:
+def _expand_category(session: Session, word: str) -> list[str]:
     """The kinds of a category such as `all`; other words stay as they are."""
     found = [each.resource for each in session.served if word in each.categories and each.preferred]
     return [f"{each.plural}.{each.group}" if each.group else each.plural for each in found] or [word]
@@ -136,9 +136,9 @@ def manifests(
     without a namespace does not get the current one. Raises CommandError."""
     for source, document in documents(session, flags, errors):
         try:
-            yield _located(session, document, source, local=local)
+            yield _resolve_item(session, document, source, local=local)
         except CommandError as error:
-            _note(error, errors)
+            _collect_or_raise(error, errors)
 
 
 def documents(session: Session, flags: Flags, errors: list[Exception] | None = None) -> Iterator[tuple[str, Object]]:
@@ -161,14 +161,14 @@ def documents(session: Session, flags: Flags, errors: list[Exception] | None = N
                     try:
                         _check_types(item, source)
                     except CommandError as error:
-                        _note(error, errors)
+                        _collect_or_raise(error, errors)
                         continue
                     if not selector or matches(selector, item):
                         yield source, item
         except YamlError as error:
-            _note(CommandError(f"error parsing {source}: {_in_kubectls_words(error)}"), errors)
+            _collect_or_raise(CommandError(f"error parsing {source}: {_kubectl_message(error)}"), errors)
         except CommandError as error:
-            _note(error, errors)
+            _collect_or_raise(error, errors)
 
 
 def matches(selector: str, item: Object) -> bool:
@@ -179,7 +179,7 @@ def matches(selector: str, item: Object) -> bool:
         raise CommandError(f'the provided selector "{selector}" is not valid: {error}') from None
 
 
-def _in_kubectls_words(error: YamlError) -> str:
+def _kubectl_message(error: YamlError) -> str:
     """kubectl's parser has other messages for the most common mistakes."""
     said = str(error)
     for bracket, end in ("[]", "{}"):
@@ -188,7 +188,7 @@ def _in_kubectls_words(error: YamlError) -> str:
     return f"error converting YAML to JSON: {said}"
 
 
-def _note(error: CommandError, errors: list[Exception] | None) -> None:
+def _collect_or_raise(error: CommandError, errors: list[Exception] | None) -> None:
     if errors is None:
         raise error from None
     errors.append(error)
@@ -239,7 +239,7 @@ def _download(url: str) -> bytes:
         raise CommandError(f'unable to read URL "{url}", {error.reason}') from None
 
 
-def _located(session: Session, item: Object, source: str, *, local: bool) -> Item:
+def _resolve_item(session: Session, item: Object, source: str, *, local: bool) -> Item:
     if not item.get("kind"):
         raise CommandError(f"unable to decode \"{source}\": Object 'Kind' is missing in '{_json(item)}'")
     kind = session.kind_of(item, source)
@@ -318,7 +318,7 @@ def for_each(session: Session, line: Line, work: Callable[[Item], None], *, list
                 work(item)
             except (ApiError, CommandError) as error:
                 errors.append(error)
-            except Several as several:
+            except AggregateError as several:
                 errors += several.errors
     raise_all(errors)
     return count
@@ -359,14 +359,14 @@ def pages(session: Session, place: Place, flags: Flags, *, accept: str = JSON, *
         try:
             page = session.get(place.path(), query, accept=accept)
         except (BadRequest, NotFound) as error:
-            raise _explained(error, place, query) from None
+            raise _explain_error(error, place, query) from None
         yield page
         query["continue"] = page["metadata"].get("continue") or ""
         if not query["continue"]:
             return
 
 
-def _explained(error: ApiError, place: Place, query: dict[str, str]) -> ApiError:
+def _explain_error(error: ApiError, place: Place, query: dict[str, str]) -> ApiError:
     resource = place.served.resource
     wanted = f'"{resource.group}/{resource.version}, Resource={resource.plural}"'
     said = f"Unable to list {wanted}"
@@ -384,9 +384,9 @@ def selectors(flags: Flags) -> dict[str, str]:
 
 def _item(served: Served, item: Object, found: Object) -> Item:
     meta = item["metadata"]
-    return Item(Place(served, meta.get("namespace", ""), meta["name"]), typed(item, found))
+    return Item(Place(served, meta.get("namespace", ""), meta["name"]), with_type_meta(item, found))
 
 
-def typed(item: Object, found: Object) -> Object:
+def with_type_meta(item: Object, found: Object) -> Object:
     """Add apiVersion and kind, which the items of a list lack."""
     return {"apiVersion": found["apiVersion"], "kind": found["kind"].removesuffix("List")} | item

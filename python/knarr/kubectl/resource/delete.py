@@ -15,7 +15,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import dry_run
 from knarr.kubectl.resource.builder import Item, fetch, find
-from knarr.kubectl.resource.mutation import sourced
+from knarr.kubectl.resource.mutation import with_source
 from knarr.kubectl.resource.watch import until_gone
 from knarr.kubectl.session import Object, Place, Session
 
@@ -33,12 +33,12 @@ DELETE: Final = (
 
 _POLICIES: Final = {"background": "Background", "foreground": "Foreground", "orphan": "Orphan"}
 _FOREVER: Final = 7 * 24 * 3600.0
-_AT_ONCE: Final = 0.001
+_SINGLE_CHECK_SECONDS: Final = 0.001
 _NOT_SUPPORTED: Final = 405
 
 
 @dataclass(frozen=True, slots=True)
-class How:
+class DeleteOptions:
     """How to delete."""
 
     propagation: str = "Background"
@@ -47,7 +47,7 @@ class How:
     short: bool = False  # print only names
 
     @classmethod
-    def of(cls, session: Session, flags: Flags, grace: int | None = None) -> How:
+    def of(cls, session: Session, flags: Flags, grace: int | None = None) -> DeleteOptions:
         dry = dry_run(flags) if "dry-run" in flags else "none"
         short = flags.output == "name"
         return cls(propagation(session, flags.cascade), flags.grace_period if grace is None else grace, dry, short)
@@ -86,7 +86,7 @@ def targets(session: Session, line: Line, errors: list[Exception]) -> Iterator[t
 
 
 def delete(
-    session: Session, places: Iterable[tuple[Place, str]], how: How, errors: list[Exception]
+    session: Session, places: Iterable[tuple[Place, str]], how: DeleteOptions, errors: list[Exception]
 ) -> list[tuple[Place, str]]:
     """Delete objects, and print that. errors: collects what goes wrong. Returns the places of all objects with their
     uids; "" where it is not known."""
@@ -98,12 +98,12 @@ def delete(
                 uid = remove(session, place, how)
             session.say(deleted_message(place, how))
         except (ApiError, CommandError) as error:
-            errors.append(sourced(error, "deleting", source))
+            errors.append(with_source(error, "deleting", source))
         found.append((place, uid))
     return found
 
 
-def remove(session: Session, place: Place, how: How) -> str:
+def remove(session: Session, place: Place, how: DeleteOptions) -> str:
     """Delete one object. Returns its uid, or "". Raises ApiError, CommandError."""
     if not place.name:  # this path would be that of all objects
         raise CommandError("resource name may not be empty")
@@ -114,7 +114,7 @@ def remove(session: Session, place: Place, how: How) -> str:
     return uid
 
 
-def deleted_message(place: Place, how: How) -> str:
+def deleted_message(place: Place, how: DeleteOptions) -> str:
     if how.short:
         return str(place)
     operation = "force deleted" if how.grace == 0 else "deleted"
@@ -129,7 +129,7 @@ def wait(session: Session, deleted: Iterable[tuple[Place, str]], seconds: float)
     end = time.monotonic() + (seconds or _FOREVER)
     try:
         for place, uid in deleted:
-            if not until_gone(session, place, uid, max(end - time.monotonic(), _AT_ONCE)):
+            if not until_gone(session, place, uid, max(end - time.monotonic(), _SINGLE_CHECK_SECONDS)):
                 what = f"{place.served.resource.plural}/{place.name}"
                 raise CommandError(f"timed out waiting for the condition on {what}")
     except Forbidden:  # a user may be allowed to delete, but not to read

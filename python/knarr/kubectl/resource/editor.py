@@ -16,10 +16,10 @@ from typing import Any, Final
 from knarr.client.errors import ApiError, Invalid, NotFound
 from knarr.codec import YamlError, yaml_load_all
 from knarr.files.documents import to_utf8
-from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag
-from knarr.kubectl.printers.output import encoded
+from knarr.kubectl.printers.output import encode
 from knarr.kubectl.resource.builder import Item
 from knarr.kubectl.session import Object, Place, Session
 
@@ -30,8 +30,8 @@ _HEAD: Final = """\
 #
 """
 LINE_ENDINGS: Final = Flag("windows-line-endings", "End the lines in the editor with CRLF.", default=False)
-CHANGED: Final = "At least one of apiVersion, kind and name was changed"
-_SHELL_SIGNS: Final = "\"'\\"
+IDENTITY_CHANGED: Final = "At least one of apiVersion, kind and name was changed"
+_SHELL_CHARACTERS: Final = "\"'\\"
 
 
 @dataclass
@@ -54,7 +54,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
     output = "json" if session.flags.output == "json" else "yaml"
     shown = [without_managed_fields(item.object) for item in items]
     whole = shown[0] if len(shown) == 1 else {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": shown}
-    original = text = encoded(whole, output)
+    original = text = encode(whole, output)
     results = _Results()
     path: Path | None = None
     while True:
@@ -67,7 +67,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
             if old is not None:
                 old.unlink(missing_ok=True)
             results = _Results()
-            documents = _parsed(text, items[0].place, results, session)
+            documents = _parse_edits(text, items[0].place, results, session)
             if not results.reasons:
                 if _equal(original, text):
                     path.unlink()
@@ -92,7 +92,7 @@ def without_managed_fields(item: Object) -> Object:
     return item | {"metadata": meta}
 
 
-def _parsed(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
+def _parse_edits(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
     """The edited objects. A mistake is a reason to edit again."""
     documents, wrong = [], ["invalid object to validate"]
     try:
@@ -104,7 +104,7 @@ def _parsed(text: str, place: Place, results: _Results, session: Session) -> lis
     if wrong:
         why = wrong[0] if len(wrong) == 1 else f"[{', '.join(wrong)}]"
         cause = f'<nil>: Invalid value: "The edited file failed validation": {why}'
-        _refused(session, place, [cause], results)
+        _record_rejection(session, place, [cause], results)
         return []
     found = [item for each in documents for item in (each["items"] if each["kind"] == "List" else [each])]
     try:
@@ -121,17 +121,17 @@ def _submit_all(
     for document in documents:
         item = next((item for item in items if creates or _identity(item.object) == _identity(document)), None)
         if item is None:
-            raise CommandError(CHANGED)
+            raise CommandError(IDENTITY_CHANGED)
         try:
             submit(item, document)
         except Invalid as error:
             causes = [f"{cause.get('field', '')}: {cause.get('message', '')}" for cause in error.causes()]
-            _refused(session, item.place, causes, results)
+            _record_rejection(session, item.place, causes, results)
         except NotFound:
-            session.warn(f"error: {_named(item.place)} could not be found on the server")
+            session.warn(f"error: {_display_name(item.place)} could not be found on the server")
             results.missing = True
         except ApiError as error:
-            session.warn(f"error: {_named(item.place)} could not be patched: {error.message}")
+            session.warn(f"error: {_display_name(item.place)} could not be patched: {error.message}")
             results.retryable = True
 
 
@@ -142,12 +142,12 @@ def _identity(item: Object) -> tuple[Any, ...]:
     return (uid,) if uid else (item.get("kind"), meta.get("namespace"), meta.get("name"))
 
 
-def _refused(session: Session, place: Place, causes: list[str], results: _Results) -> None:
-    session.warn(f"error: {_named(place)} is invalid")
-    results.reasons.append(_comment(f"{_named(place)} was not valid", causes))
+def _record_rejection(session: Session, place: Place, causes: list[str], results: _Results) -> None:
+    session.warn(f"error: {_display_name(place)} is invalid")
+    results.reasons.append(_comment(f"{_display_name(place)} was not valid", causes))
 
 
-def _named(place: Place) -> str:
+def _display_name(place: Place) -> str:
     return f'{place.served.resource.group_resource} "{place.name}"'
 
 
@@ -159,7 +159,7 @@ def _comment(head: str, others: list[str]) -> str:
 def _equal(left: str, right: str) -> bool:
     """Whether two files say the same, apart from their comments."""
     try:
-        return same(yaml_load_all(left), yaml_load_all(right))
+        return json_equal(yaml_load_all(left), yaml_load_all(right))
     except YamlError:
         return _without_comments(left) == _without_comments(right)
 
@@ -176,7 +176,7 @@ def _launch(session: Session, text: str, suffix: str) -> tuple[str, Path]:
     with tempfile.NamedTemporaryFile(prefix=f"{session.program}-edit-", suffix=f".{suffix}", delete=False) as file:
         file.write((text.replace("\n", "\r\n") if session.flags.windows_line_endings else text).encode())
     command = os.environ.get("KUBE_EDITOR") or os.environ.get("EDITOR") or "vi"
-    if " " in command and any(sign in command for sign in _SHELL_SIGNS):
+    if " " in command and any(sign in command for sign in _SHELL_CHARACTERS):
         words = [os.environ.get("SHELL") or "/bin/bash", "-c", f'{command} "{file.name}"']
     else:
         words = [*command.split(" "), file.name]

@@ -16,7 +16,7 @@ from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, 
 from knarr.kubectl.resource.mutation import RECORD
 from knarr.kubectl.session import Object, Session
 
-MARK: Final = (
+METADATA_FLAGS: Final = (
     *PRINT,
     *FILES,
     SELECTOR,
@@ -46,7 +46,7 @@ class Changes(NamedTuple):
         return item | {"metadata": meta | {"resourceVersion": version} if version else meta}
 
 
-def unversioned(item: Object) -> Object:
+def without_version(item: Object) -> Object:
     """The object without its version, so that a patch from it to a versioned one always has the version."""
     return item | {"metadata": {name: value for name, value in item["metadata"].items() if name != "resourceVersion"}}
 

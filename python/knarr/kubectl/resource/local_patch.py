@@ -10,7 +10,7 @@ from knarr.kubectl.session import Object
 from knarr.values import apply_patch
 
 
-def patched(item: Object, patch: Any, how: str) -> Object:
+def patch_locally(item: Object, patch: Any, how: str) -> Object:
     """how: json, merge or strategic. Raises CommandError."""
     try:
         result: Object = apply_patch(item, patch, how)

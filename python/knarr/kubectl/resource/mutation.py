@@ -7,7 +7,7 @@ from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed
 from knarr.codec import json_dumps
-from knarr.kits.text.gofmt import ordered
+from knarr.kits.text.gofmt import sort_keys
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import dry_run
@@ -68,7 +68,7 @@ def patch_cause(session: Session, place: Place, params: dict[str, str]) -> Objec
     return session.patch(place.path(), "merge", record_cause(session, {"metadata": {}}), params)
 
 
-def sourced(error: Exception, verb: str, source: str) -> Exception:
+def with_source(error: Exception, verb: str, source: str) -> Exception:
     """The error, with the file that the object is from."""
     if not source:
         return error
@@ -78,7 +78,7 @@ def sourced(error: Exception, verb: str, source: str) -> Exception:
     return CommandError(f'error when {verb} "{source}": {error}')
 
 
-def described(place: Place) -> str:
+def describe_place(place: Place) -> str:
     """The long form of an object's place, for messages."""
     resource = place.served.resource
     version = f"{resource.group}/{resource.version}"
@@ -88,15 +88,15 @@ def described(place: Place) -> str:
     )
 
 
-def compact(value: object) -> str:
+def compact_json(value: object) -> str:
     """As JSON in one line, with sorted fields."""
-    return json_dumps(ordered(value)).decode()
+    return json_dumps(sort_keys(value)).decode()
 
 
 # ---- the annotation ----
 
 
-def unannotated(item: Object) -> Object:
+def without_last_applied(item: Object) -> Object:
     meta = item.get("metadata") or {}
     annotations = {name: text or "" for name, text in (meta.get("annotations") or {}).items() if name != LAST_APPLIED}
     return item | {"metadata": meta | {"annotations": annotations}}
@@ -104,9 +104,9 @@ def unannotated(item: Object) -> Object:
 
 def with_configuration(item: Object) -> Object:
     """The object with the annotation for `apply`."""
-    item = unannotated(item)
+    item = without_last_applied(item)
     meta = item["metadata"]
-    annotations = meta["annotations"] | {LAST_APPLIED: compact(item) + "\n"}
+    annotations = meta["annotations"] | {LAST_APPLIED: compact_json(item) + "\n"}
     return item | {"metadata": meta | {"annotations": annotations}}
 
 
@@ -116,6 +116,6 @@ def last_applied(item: Object) -> str:
     return text
 
 
-def saved(item: Object, flags: Flags) -> Object:
+def with_saved_config(item: Object, flags: Flags) -> Object:
     """The object as it is sent: with a new annotation if the user wants one, or if the object already has one."""
     return with_configuration(item) if flags.save_config or last_applied(item) else item

@@ -14,7 +14,7 @@ from knarr.kubectl.apply.create_patch import strategic
 from knarr.kubectl.apply.patch_schema import schema
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.generators.objects import draft_printer
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, Printer, dry_run, name_of
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, documents, fetch, find
 from knarr.kubectl.resource.mutation import RECORD, field_manager, query, record_cause
@@ -33,7 +33,7 @@ SET: Final = (
 )
 CONTAINERS: Final = Flag("containers", "The containers to change; * stands for any letters.", "*", short="c")
 
-#: Where the kinds that make pods have the pods' spec.
+#: The path of the pod spec in each kind of workload.
 _TEMPLATE: Final = ("spec", "template", "spec")
 _POD_SPECS: Final = dict.fromkeys(
     ("Deployment", "DaemonSet", "ReplicaSet", "ReplicationController", "StatefulSet", "Job"), _TEMPLATE
@@ -46,7 +46,7 @@ Example resource specifications include:
 Change = Callable[[Object], None]
 
 
-def gather(session: Session, line: Line, *, lists: bool = False) -> tuple[list[Item], list[Exception]]:
+def fetch_all(session: Session, line: Line, *, lists: bool = False) -> tuple[list[Item], list[Exception]]:
     """The current state of all objects that the command line names, and the errors of those that could not be
     fetched."""
     items: list[Item] = []
@@ -72,7 +72,7 @@ def set_fields(
     """For the `set` commands. resources: the words that name objects. change: changes an object, or raises
     CommandError. always: send a patch even if nothing has changed. Raises the errors of all objects."""
     flags = line.flags
-    show = made_printer(session, done)
+    show = draft_printer(session, done)
     how = dry_run(flags)
     if flags.local and how == "server":
         raise CommandError("cannot specify --local and --dry-run=server - did you mean --dry-run=client?")
@@ -81,14 +81,14 @@ def set_fields(
     if flags.local:
         _set_local(session, flags, resources, change, show)
         return
-    items, errors = gather(session, replace(line, words=resources))
+    items, errors = fetch_all(session, replace(line, words=resources))
     raise_all(errors)
     for place, before, _ in items:
         after = deepcopy(before)
         try:
             change(after)
         except CommandError as error:
-            errors.append(CommandError(_blamed(f"{place.served.resource.plural}/{place.name}", error)))
+            errors.append(CommandError(_error_message(f"{place.served.resource.plural}/{place.name}", error)))
             continue
         record_cause(session, after)
         patch = difference(before, after)
@@ -120,7 +120,7 @@ def _set_local(session: Session, flags: Flags, resources: list[str], change: Cha
             change(item)
         except CommandError as error:
             name = name_of(item) + ("\n" if "/" in item["apiVersion"] else "")  # kubectl breaks the line there
-            errors.append(CommandError(_blamed(name, error)))
+            errors.append(CommandError(_error_message(name, error)))
             continue
         record_cause(session, item)
         if item != before:
@@ -135,7 +135,7 @@ def _as_typed(item: Object) -> Object:
     return typed
 
 
-def _blamed(name: str, error: CommandError) -> str:
+def _error_message(name: str, error: CommandError) -> str:
     said = str(error)
     return said if said.startswith("error: ") else f"error: {name} {said}\n"
 
@@ -155,7 +155,7 @@ def pod_spec(item: Object) -> Object:
     return found
 
 
-def chosen(spec: Object, pattern: str) -> Iterator[Object]:
+def matching_containers(spec: Object, pattern: str) -> Iterator[Object]:
     """The containers whose names match --containers."""
     expression = ".*".join(map(re.escape, pattern.split("*")))
     for container in (*(spec.get("containers") or ()), *(spec.get("initContainers") or ())):

@@ -164,7 +164,7 @@ def _is_controlled(item: Object, uid: str) -> bool:
     return any(owner.get("controller") and owner["uid"] == uid for owner in owners)
 
 
-def described(template: Object) -> str:
+def describe_template(template: Object) -> str:
     """A pod template, as `describe` shows it, but with its cells not aligned."""
     from knarr.kubectl.describe.pods import template as describe
     from knarr.kubectl.describe.text import Text
@@ -175,12 +175,12 @@ def described(template: Object) -> str:
     return "".join((line.lstrip(" ") if line.lstrip(" ").startswith("\t") else line) + "\n" for line in lines[0])
 
 
-def same(left: Object, right: Object) -> bool:
+def same_template(left: Object, right: Object) -> bool:
     """Whether two templates make the same pods. The hash of a ReplicaSet does not count."""
-    return _plain(left) == _plain(right)
+    return _normalize(left) == _normalize(right)
 
 
-def _plain(template: Object) -> Object:
+def _normalize(template: Object) -> Object:
     meta = {key: value for key, value in (template.get("metadata") or {}).items() if value}
     labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != HASH}
     return template | {"metadata": meta | {"labels": labels}}

@@ -84,7 +84,7 @@ _STATUS = at(
     COLLISIONS,
 )
 
-_TEMPLATES_COUNTED: tuple[Node, ...] = (steps.native("templateGeneration"),)
+_TEMPLATE_GENERATION: tuple[Node, ...] = (steps.native("templateGeneration"),)
 
 
 def _count(name: str, path: str, description: str = "") -> Column:
@@ -101,9 +101,9 @@ KIND = Kind(
     warnings=template_warnings("spec.template"),
     has_status=True,
     generation=("spec",),
-    prepare_create=(DROP_GATED, *_TEMPLATES_COUNTED),
-    prepare_update=(DROP_GATED, *_TEMPLATES_COUNTED),
-    prepare_status=_TEMPLATES_COUNTED,
+    prepare_create=(DROP_GATED, *_TEMPLATE_GENERATION),
+    prepare_update=(DROP_GATED, *_TEMPLATE_GENERATION),
+    prepare_status=_TEMPLATE_GENERATION,
     subresources=(status(meta_update(), _STATUS),),
     columns=(
         NAME,

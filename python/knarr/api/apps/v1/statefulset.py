@@ -29,7 +29,7 @@ from ..._shared.pod_spec import DROP_GATED, POD_TEMPLATE
 from ..._shared.workload import long_running_template, scale, status_counts, template_columns, template_warnings
 
 _RETENTION = "persistentVolumeClaimRetentionPolicy"
-_FIXED = ("selector", "volumeClaimTemplates", "serviceName", "podManagementPolicy")
+_IMMUTABLE_FIELDS = ("selector", "volumeClaimTemplates", "serviceName", "podManagementPolicy")
 
 STATEFULSET_SPEC = TypeRules(
     "StatefulSetSpec",
@@ -91,7 +91,7 @@ _STATUS = status_counts(
     ready="status.readyReplicas",
 )
 
-#: As long as its feature gate (MaxUnavailableStatefulSet) is off, a server forgets the field.
+#: The field is dropped, because its feature gate (MaxUnavailableStatefulSet) is off.
 _ONE_AT_A_TIME = (steps.clear("spec.updateStrategy.rollingUpdate.maxUnavailable"),)
 
 KIND = Kind(
@@ -106,7 +106,7 @@ KIND = Kind(
         at(
             "spec",
             when(
-                not_(all_of(*(same(field, f"old:{field}") for field in _FIXED))),
+                not_(all_of(*(same(field, f"old:{field}") for field in _IMMUTABLE_FIELDS))),
                 fail(
                     "forbidden",
                     "updates to statefulset spec for fields other than 'replicas', 'ordinals', 'template', "

@@ -53,7 +53,7 @@ _USAGES: Final = (
     "signing",
     "timestamping",
 )
-_DECIDED: Final = ("Approved", "Denied")
+_DECISIONS: Final = ("Approved", "Denied")
 
 
 _RULES = (
@@ -76,7 +76,7 @@ _CONDITIONS = at(
     each_new(
         at("type", required()),
         when(
-            is_value("type", *_DECIDED, "Failed"),
+            is_value("type", *_DECISIONS, "Failed"),
             at("status", one_of("True", required=True)),
             otherwise=[at("status", one_of("False", "True", "Unknown", required=True))],
         ),
@@ -84,7 +84,7 @@ _CONDITIONS = at(
 )
 
 
-def _of_whom(request: Object, new: Object, old: Object | None) -> Object:
+def _set_requester(request: Object, new: Object, old: Object | None) -> Object:
     """Clients cannot choose who the requester is."""
     spec = {key: value for key, value in new["spec"].items() if key not in ("username", "uid", "groups", "extra")}
     known = {"username": request["user"], "uid": request["uid"], "groups": request["groups"], "extra": request["extra"]}
@@ -104,7 +104,7 @@ def _complete_conditions(request: Object, new: Object, old: Object | None) -> Ob
     def complete(one: Object) -> Object:
         same_type = stored[one.get("type", "")]
         before = same_type.popleft() if same_type else {}
-        if before and one.get("type") in _DECIDED and request["subresource"] != "approval":
+        if before and one.get("type") in _DECISIONS and request["subresource"] != "approval":
             return before
         since = before.get("lastTransitionTime") if before.get("status") == one.get("status") else None
         times = {"lastUpdateTime": now, "lastTransitionTime": since or now}
@@ -129,7 +129,7 @@ def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
     return [{"field": "spec.request", "reason": "Invalid", "value": encoded, "detail": why}]
 
 
-def _certificate_fault(encoded: str | None) -> str:
+def _certificate_error(encoded: str | None) -> str:
     """Why `status.certificate` is not a list of certificates; empty if it is one, or not set."""
     from cryptography import x509
 
@@ -148,7 +148,7 @@ def _certificate_fault(encoded: str | None) -> str:
     return ""
 
 
-def _decided(request: Object, new: Object, old: Object | None) -> list[Object]:
+def _validate_decision(request: Object, new: Object, old: Object | None) -> list[Object]:
     """Approval has its own subresource, a decision is final, and a certificate is issued only once."""
     now, before = (((each or {}).get("status") or {}) for each in (new, old))
     errors: list[Object] = []
@@ -159,22 +159,22 @@ def _decided(request: Object, new: Object, old: Object | None) -> list[Object]:
     def of(of: Object, kind: str) -> list[Object]:
         return [one for one in of.get("conditions") or () if one["type"] == kind]
 
-    for kind in (*_DECIDED, "Failed"):
+    for kind in (*_DECISIONS, "Failed"):
         if len(of(now, kind)) < len(of(before, kind)):
             refuse("conditions", f'updates may not remove a condition of type "{kind}"')
-        elif kind in _DECIDED and request["subresource"] != "approval" and len(of(now, kind)) > len(of(before, kind)):
+        elif kind in _DECISIONS and request["subresource"] != "approval" and len(of(now, kind)) > len(of(before, kind)):
             refuse("conditions", f'updates may not add a condition of type "{kind}"')
     allowed, seen = Counter(one["type"] for one in before.get("conditions") or ()), Counter[str]()
     for index, one in enumerate(now.get("conditions") or ()):
         seen[one["type"]] += 1
         if seen[one["type"]] > max(1, allowed[one["type"]]):
             errors.append({"field": f"status.conditions[{index}].type", "reason": "Duplicate", "value": one["type"]})
-    if all(of(now, kind) for kind in _DECIDED):
+    if all(of(now, kind) for kind in _DECISIONS):
         why = "Approved and Denied conditions are mutually exclusive"
         errors.append({"field": "status.conditions", "reason": "Invalid", "value": "Denied", "detail": why})
     if before.get("certificate") and now.get("certificate") != before["certificate"]:
         refuse("certificate", "updates may not modify existing certificate content")
-    elif now.get("certificate") != before.get("certificate") and (fault := _certificate_fault(now.get("certificate"))):
+    elif now.get("certificate") != before.get("certificate") and (fault := _certificate_error(now.get("certificate"))):
         value = "<certificate data>"
         errors.append({"field": "status.certificate", "reason": "Invalid", "value": value, "detail": fault})
     return errors
@@ -202,9 +202,9 @@ KIND = Kind(
         Column("Condition", of="status.conditions", cell="certificate.condition"),
     ),
     hooks={
-        "prepareCreate": _of_whom,
+        "prepareCreate": _set_requester,
         "validateCreate": _check,
         "prepareUpdate": _complete_conditions,
-        "validateUpdate": _decided,
+        "validateUpdate": _validate_decision,
     },
 )

@@ -35,7 +35,7 @@ _SPEC = "io.k8s.api.core.v1.ServiceSpec"
 _PUBLIC = any_of(
     is_value("type", "NodePort", "LoadBalancer"), all_of(is_value("type", "ClusterIP"), is_set("externalIPs"))
 )
-_CHECKED = all_of(is_value("type", "LoadBalancer"), is_value("externalTrafficPolicy", "Local"))
+_NEEDS_HEALTH_CHECK = all_of(is_value("type", "LoadBalancer"), is_value("externalTrafficPolicy", "Local"))
 _HEADLESS = is_value("clusterIP", "None")
 _EXTERNAL_NAME = is_value("type", "ExternalName")
 
@@ -144,7 +144,7 @@ SERVICE_SPEC = TypeRules(
             ),
         ),
         when(
-            _CHECKED,
+            _NEEDS_HEALTH_CHECK,
             at("healthCheckNodePort", between(1, 65535)),
             otherwise=[
                 at(

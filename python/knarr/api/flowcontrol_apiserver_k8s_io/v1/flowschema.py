@@ -23,7 +23,7 @@ from knarr.declare.rules import (
     when,
 )
 
-#: How each kind of subject is called, and where it stands.
+#: The field that holds each kind of subject.
 _SUBJECTS = {"ServiceAccount": "serviceAccount", "User": "user", "Group": "group"}
 
 

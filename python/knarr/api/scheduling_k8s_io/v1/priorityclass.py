@@ -27,7 +27,7 @@ def _reserved(why: str) -> Node:
     return fail("forbidden", detail)
 
 
-def _as_made(name: str, value: int) -> Node:
+def _system_class_rule(name: str, value: int) -> Node:
     """The system's own classes must equal what the system creates."""
     return when(
         not_(is_value("$.value", value)),
@@ -49,7 +49,7 @@ KIND = Kind(
             starts("metadata.name", "system-"),
             at(
                 "metadata.name",
-                *(when(is_value(".", name), _as_made(name, value)) for name, value in SYSTEM.items()),
+                *(when(is_value(".", name), _system_class_rule(name, value)) for name, value in SYSTEM.items()),
                 when(not_(is_value(".", *SYSTEM)), _reserved("{value} is not a known system priority class")),
             ),
             otherwise=[

@@ -16,7 +16,7 @@ from knarr.declare.rules import (
     unique,
 )
 
-_FORMS = ("File", "None", "ReadWriteOnceWithFSType")
+_FS_GROUP_POLICIES = ("File", "None", "ReadWriteOnceWithFSType")
 
 SPEC = TypeRules(
     "CSIDriverSpec",
@@ -34,7 +34,7 @@ SPEC = TypeRules(
         at("attachRequired", required(pointer=True), report="attachedRequired"),
         at("podInfoOnMount", required(pointer=True)),
         at("storageCapacity", required(pointer=True)),
-        at("fsGroupPolicy", one_of_pointer(*_FORMS)),
+        at("fsGroupPolicy", one_of_pointer(*_FS_GROUP_POLICIES)),
         at(
             "tokenRequests",
             at(

@@ -26,9 +26,9 @@ from knarr.declare.rules import (
 from ..._shared.persistent_sources import ONE_SOURCE
 
 _INLINE = "may not be specified in the context of inline volumes"
-_ONE = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
+_EXACTLY_ONE = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
 
-#: A volume without a PersistentVolume: that of a driver.
+#: A driver's volume that has no PersistentVolume.
 INLINE_VOLUME = TypeRules(
     "InlineVolumeSpec",
     rules=(
@@ -61,11 +61,11 @@ INLINE_VOLUME = TypeRules(
 
 _SOURCE = when(
     all_of(is_set("persistentVolumeName", pointer=True), is_set("inlineVolumeSpec", pointer=True)),
-    fail("forbidden", _ONE),
+    fail("forbidden", _EXACTLY_ONE),
     otherwise=[
         when(
             all_of(is_unset("persistentVolumeName", pointer=True), is_unset("inlineVolumeSpec", pointer=True)),
-            fail("required", _ONE),
+            fail("required", _EXACTLY_ONE),
         ),
         when(
             is_value("persistentVolumeName", ""),
@@ -87,8 +87,8 @@ _RULES = (
     ),
 )
 
-#: As long as its feature gate (MutableCSINodeAllocatableCount) is off, a server forgets the field.
-_NO_CODES = tuple(steps.clear(f"status.{error}.errorCode") for error in ("attachError", "detachError"))
+#: The field is dropped, because its feature gate (MutableCSINodeAllocatableCount) is off.
+_DROP_ERROR_CODES = tuple(steps.clear(f"status.{error}.errorCode") for error in ("attachError", "detachError"))
 
 KIND = Kind(
     group="storage.k8s.io",
@@ -104,7 +104,7 @@ KIND = Kind(
     update=(meta_update(), ratchet(*_RULES), at("spec", native("sameAttachment"))),
     has_status=True,
     prepare_status=(
-        *_NO_CODES,
+        *_DROP_ERROR_CODES,
         *(
             steps.keep(f"metadata.{field}")
             for field in ("deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences")

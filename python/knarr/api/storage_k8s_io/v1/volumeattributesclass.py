@@ -4,7 +4,7 @@ from knarr.declare import AGE, NAME, Column, Kind
 from knarr.declare.rules import at, immutable, meta_create, meta_update, native
 
 _RULES = (at("driverName", native("provisioner")), at("parameters", native("storageParameters", required=True)))
-_SAME = "updates to {field} are forbidden."
+_IMMUTABLE = "updates to {field} are forbidden."
 
 KIND = Kind(
     group="storage.k8s.io",
@@ -13,8 +13,8 @@ KIND = Kind(
     create=(meta_create(namespaced=False), *_RULES),
     update=(
         meta_update(),
-        at("driverName", immutable(_SAME, forbidden=True)),
-        at("parameters", immutable(_SAME, forbidden=True)),
+        at("driverName", immutable(_IMMUTABLE, forbidden=True)),
+        at("parameters", immutable(_IMMUTABLE, forbidden=True)),
         *_RULES,
     ),
     columns=(NAME, Column("DriverName", path="driverName"), AGE),

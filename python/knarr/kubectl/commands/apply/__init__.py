@@ -14,29 +14,29 @@ from typing import Any, Final
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
 from knarr.kubectl.apply.managed_fields import CLIENT_SIDE, manager, migrate
 from knarr.kubectl.apply.patcher import Update
-from knarr.kubectl.apply.prune import PRUNE, allowed, stale
+from knarr.kubectl.apply.prune import PRUNE, find_stale, prunable_kinds
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR, Item, manifests
-from knarr.kubectl.resource.delete import DELETE, How, remove, wait
+from knarr.kubectl.resource.delete import DELETE, DeleteOptions, remove, wait
 from knarr.kubectl.resource.mutation import (
     LAST_APPLIED,
     RECORD,
     SUBRESOURCE,
     VALIDATE,
-    compact,
-    described,
+    compact_json,
+    describe_place,
     field_manager,
     last_applied,
     query,
-    sourced,
     with_configuration,
+    with_source,
 )
 from knarr.kubectl.session import Object, Place, Session
 
-_GONE: Final = 300.0  # how long --force waits for a deletion, in seconds
+_DELETE_TIMEOUT_SECONDS: Final = 300.0  # how long --force waits for a deletion, in seconds
 _CONFLICT: Final = """
 Please review the fields above--they currently have other managers. Here
 are the ways you can resolve this warning:
@@ -54,11 +54,11 @@ See https://kubernetes.io/docs/reference/using-api/server-side-apply/#conflicts"
 def _run(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
-        raise line.misused(f"Unexpected args: [{' '.join(line.words)}]")
+        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
     if not flags.filename:
         raise CommandError("must specify one of -f and -k")
     _check(flags)
-    kinds = allowed(session, flags.prune_allowlist) if flags.prune else []
+    kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     apply = _server_side if flags.server_side else _client_side
     errors: list[Exception] = []
     items = list(manifests(session, flags, errors))
@@ -161,8 +161,8 @@ def _client_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
         wanted = _without_nulls(wanted)
         return wanted if dry == "client" else _create(session, item, wanted, params), "created"
     except (ApiError, CommandError) as error:
-        verb = f"retrieving current configuration of:\n{described(place)}\nfrom server for:"
-        raise sourced(error, verb, item.source) from None
+        verb = f"retrieving current configuration of:\n{describe_place(place)}\nfrom server for:"
+        raise with_source(error, verb, item.source) from None
     if dry == "client":
         return live, "configured"
     if not last_applied(live):
@@ -178,8 +178,8 @@ def _client_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
     except (ApiError, CommandError) as error:
         if session.flags.force and isinstance(error, (Conflict, Invalid)):
             return _recreate(session, item, live, wanted, params), "configured"
-        verb = f"applying patch:\n{compact(update.patch)}\nto:\n{described(place)}\nfor:"
-        raise sourced(sourced(error, "patching", item.source), verb, item.source) from None
+        verb = f"applying patch:\n{compact_json(update.patch)}\nto:\n{describe_place(place)}\nfor:"
+        raise with_source(with_source(error, "patching", item.source), verb, item.source) from None
     _warn_if_deleting(session, result)
     return result, "configured" if update.patch else "unchanged"
 
@@ -190,15 +190,15 @@ def _create(session: Session, item: Item, wanted: Object, params: Mapping[str, s
     try:
         created: Object = session.ask("POST", place.path(), params, wanted | {"metadata": meta})
     except ApiError as error:
-        raise sourced(error, "creating", item.source) from None
+        raise with_source(error, "creating", item.source) from None
     return created
 
 
 def _recreate(session: Session, item: Item, live: Object, wanted: Object, params: Mapping[str, str]) -> Object:
     """Delete the object and create it anew. If that fails, create the old one again."""
     flags = session.flags
-    uid = remove(session, item.place, How.of(session, flags))
-    wait(session, [(item.place, uid)], flags.timeout or _GONE)
+    uid = remove(session, item.place, DeleteOptions.of(session, flags))
+    wait(session, [(item.place, uid)], flags.timeout or _DELETE_TIMEOUT_SECONDS)
     try:
         return _create(session, item, wanted, params)
     except ApiError:
@@ -225,13 +225,13 @@ def _warn_if_deleting(session: Session, item: Object) -> None:
 
 def _prune(session: Session, items: list[Item], results: list[Object], kinds: list[Any]) -> None:
     flags = session.flags
-    how = How.of(session, flags)
+    how = DeleteOptions.of(session, flags)
     namespaces = {item.place.namespace for item in items if item.place.namespace}
     namespaces |= {flags.namespace} if flags.namespace else set()
     uids = {result["metadata"].get("uid", "") for result in results}
     show = printer(session, "pruned")
     pruned = []
-    for item in stale(session, kinds, sorted(namespaces), uids):
+    for item in find_stale(session, kinds, sorted(namespaces), uids):
         if how.dry != "client":
             pruned.append((item.place, remove(session, item.place, how)))
         show(item.object)

@@ -5,14 +5,14 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.codec import json_loads
-from knarr.kubectl.apply.create_patch import same
+from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.resource.builder import FILES, Item, for_each
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
-from knarr.kubectl.resource.mutation import LAST_APPLIED, VALIDATE, compact, field_manager, last_applied, query
+from knarr.kubectl.resource.mutation import LAST_APPLIED, VALIDATE, compact_json, field_manager, last_applied, query
 from knarr.kubectl.session import Object, Session
 
 _HEAD: Final = """\
@@ -31,9 +31,9 @@ def _edit(session: Session, line: Line) -> None:
             items.append(Item(item.place, json_loads(text)))
 
     def submit(item: Item, new: Object) -> None:
-        if same(item.object, new):
+        if json_equal(item.object, new):
             return printer(session, "skipped")(new)
-        patch = {"metadata": {"annotations": {LAST_APPLIED: compact(new) + "\n"}}}
+        patch = {"metadata": {"annotations": {LAST_APPLIED: compact_json(new) + "\n"}}}
         session.patch(item.place.path(), "merge", patch, params)
         printer(session, "edited")(new)
 

@@ -8,7 +8,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import FILES, MISSING, manifests
-from knarr.kubectl.resource.mutation import LAST_APPLIED, compact, described, last_applied, sourced
+from knarr.kubectl.resource.mutation import LAST_APPLIED, compact_json, describe_place, last_applied, with_source
 from knarr.kubectl.session import Object, Place, Session
 
 
@@ -20,14 +20,14 @@ def _set(session: Session, line: Line) -> None:
     if not flags.filename:
         raise CommandError(MISSING)
     for item in manifests(session, flags):
-        text = compact(item.object) + "\n"
+        text = compact_json(item.object) + "\n"
         try:
             live = session.get(item.place.path())
         except NotFound:
             raise
         except ApiError as error:
-            verb = f"retrieving current configuration of:\n{described(item.place)}\nfrom server for:"
-            raise sourced(error, verb, item.source) from None
+            verb = f"retrieving current configuration of:\n{describe_place(item.place)}\nfrom server for:"
+            raise with_source(error, verb, item.source) from None
         before = last_applied(live)
         if not before and not flags.create_annotation:
             raise CommandError(

@@ -23,7 +23,7 @@ def _view(session: Session, line: Line) -> None:
     for_each(session, line, collect)
     output = line.flags.output
     if output not in ("json", "yaml"):
-        raise line.misused(f"Unexpected -o output mode: {output}, the flag 'output' must be one of yaml|json")
+        raise line.usage_error(f"Unexpected -o output mode: {output}, the flag 'output' must be one of yaml|json")
     for text in found:
         item = json_loads(text)
         session.say(yaml_dump(item) if output == "yaml" else json_dumps(item, indent=2).decode() + "\n", end="")

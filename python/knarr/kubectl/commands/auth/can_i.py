@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from knarr.client.discovery import named
-from knarr.kits.text.gofmt import plain
+from knarr.client.discovery import find_by_name
+from knarr.kits.text.gofmt import format_value
 from knarr.kubectl.command import Command
 from knarr.kubectl.describe.access import rows
 from knarr.kubectl.errors import CommandError, Exit
@@ -78,7 +78,7 @@ def _attributes(session: Session, verb: str, what: str) -> Object:
     word, _, name = what.partition("/")
     attributes = {"verb": verb, "resource": word, "name": name, "subresource": flags.subresource}
     attributes |= {} if flags.all_namespaces else {"namespace": session.namespace}
-    served = None if word == "*" else named(session.served, word)
+    served = None if word == "*" else find_by_name(session.served, word)
     if served is not None:
         resource = served.resource
         attributes |= {"resource": resource.plural, "group": resource.group}
@@ -105,7 +105,7 @@ def _list(session: Session) -> None:
     if status.get("incomplete"):
         session.warn(f"Warning: the list may be incomplete: {status.get('evaluationError') or ''}")
     found = rows([*(status.get("resourceRules") or []), *(status.get("nonResourceRules") or [])])
-    cells = [[resources, *map(plain, lists)] for resources, *lists in found]
+    cells = [[resources, *map(format_value, lists)] for resources, *lists in found]
     session.say(Table().lines(([] if session.flags.no_headers else [_HEAD]) + cells), end="")
 
 

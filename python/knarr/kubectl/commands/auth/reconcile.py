@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, ApiError, NotFound
-from knarr.kubectl.auth.reconcile import Change, reconciled
+from knarr.kubectl.auth.reconcile import Change, plan_change
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Line
@@ -58,7 +58,7 @@ def _change(session: Session, place: Place, expected: Object, *, write: bool, re
             existing = session.get(place.path())
         except NotFound:
             existing = None
-        change = reconciled(existing, expected, remove_extra=remove_extra)
+        change = plan_change(existing, expected, remove_extra=remove_extra)
         if not write or change.protected or change.operation == "none":
             return change
         try:
@@ -99,15 +99,15 @@ def _report(session: Session, change: Change, *, remove_extra: bool) -> None:
     name, fields = ("rules", _RULE) if is_role else ("subjects", _SUBJECT)
     if change.missing:
         session.warn(
-            "\n".join([f"\tmissing {name} added:", *(f"\t\t{_written(each, fields)}" for each in change.missing)])
+            "\n".join([f"\tmissing {name} added:", *(f"\t\t{_format_struct(each, fields)}" for each in change.missing)])
         )
     if change.extra and remove_extra:
         session.warn(
-            "\n".join([f"\textra {name} removed:", *(f"\t\t{_written(each, fields)}" for each in change.extra)])
+            "\n".join([f"\textra {name} removed:", *(f"\t\t{_format_struct(each, fields)}" for each in change.extra)])
         )
 
 
-def _written(item: Object, fields: tuple[str, ...]) -> str:
+def _format_struct(item: Object, fields: tuple[str, ...]) -> str:
     """As Go prints a struct: `{Verbs:[get] APIGroups:[] ...}`."""
     said = []
     for name in fields:

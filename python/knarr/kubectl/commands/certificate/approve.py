@@ -1,5 +1,5 @@
 """kubectl certificate approve"""
 
-from knarr.kubectl.auth.csr_approval import decision
+from knarr.kubectl.auth.csr_approval import decision_command
 
-COMMAND = decision("approve", "Approved")
+COMMAND = decision_command("approve", "Approved")

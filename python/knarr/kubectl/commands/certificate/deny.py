@@ -1,5 +1,5 @@
 """kubectl certificate deny"""
 
-from knarr.kubectl.auth.csr_approval import decision
+from knarr.kubectl.auth.csr_approval import decision_command
 
-COMMAND = decision("deny", "Denied")
+COMMAND = decision_command("deny", "Denied")

@@ -10,8 +10,8 @@ from typing import Final
 from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, formatted
-from knarr.kubectl.resource.builder import ALL_NAMESPACES, typed
+from knarr.kubectl.printers.output import PRINT, format_printer
+from knarr.kubectl.resource.builder import ALL_NAMESPACES, with_type_meta
 from knarr.kubectl.session import Object, Session
 
 _KINDS: Final = {
@@ -26,7 +26,7 @@ _KINDS: Final = {
 
 
 @contextmanager
-def _written_to(directory: str, name: str) -> Iterator[None]:
+def _redirect_output(directory: str, name: str) -> Iterator[None]:
     """Send the output into a file of that directory, if there is one."""
     if directory in ("", "-"):
         yield
@@ -42,13 +42,17 @@ def _dump(session: Session, _line: Line) -> None:
     output = flags.output or "json"
     if flags.template and not flags.is_given("output"):
         output = "go-template"
-    show = formatted(session, output, sort=False)
+    show = format_printer(session, output, sort=False)
     suffix = output if output in ("json", "yaml") else "txt"
 
     def dump(name: str, path: str) -> Object:
         found: Object = session.get(path)
-        with _written_to(flags.output_directory, f"{name}.{suffix}"):
-            show(found | {"items": [typed(item, found) for item in found["items"]]} if output == "name" else found)
+        with _redirect_output(flags.output_directory, f"{name}.{suffix}"):
+            show(
+                found | {"items": [with_type_meta(item, found) for item in found["items"]]}
+                if output == "name"
+                else found
+            )
         return found
 
     dump("nodes", "/api/v1/nodes")
@@ -58,7 +62,7 @@ def _dump(session: Session, _line: Line) -> None:
     for namespace in namespaces:
         found = {name: dump(f"{namespace}/{name}", path.format(namespace)) for name, path in _KINDS.items()}
         for pod in found["pods"]["items"] or []:
-            with _written_to(flags.output_directory, f"{namespace}/{pod['metadata']['name']}/logs.txt"):
+            with _redirect_output(flags.output_directory, f"{namespace}/{pod['metadata']['name']}/logs.txt"):
                 session.say(_logs(session, pod), end="")
     if flags.output_directory not in ("", "-"):
         session.say(f"Cluster info dumped to {flags.output_directory}")

@@ -79,7 +79,7 @@ def _auth_provider(user: Object, flags: Flags) -> Object:
         provider = {"name": flags.auth_provider}
     if not provider:
         return user
-    config = _updated(provider.get("config") or {}, flags.auth_provider_arg, "auth-provider-arg")
+    config = _apply_pairs(provider.get("config") or {}, flags.auth_provider_arg, "auth-provider-arg")
     return user | {"auth-provider": provider | {"config": config}}
 
 
@@ -96,12 +96,14 @@ def _exec(user: Object, flags: Flags) -> Object:
     if flags.exec_arg:
         plugin["args"] = list(flags.exec_arg)
     if flags.exec_env:
-        env = _updated({each["name"]: each["value"] for each in plugin.get("env") or []}, flags.exec_env, "exec-env")
+        env = _apply_pairs(
+            {each["name"]: each["value"] for each in plugin.get("env") or []}, flags.exec_env, "exec-env"
+        )
         plugin["env"] = [{"name": name, "value": value} for name, value in env.items()]
     return user | {"exec": plugin}
 
 
-def _updated(known: Mapping[str, str], given: Sequence[str], flag: str) -> dict[str, str]:
+def _apply_pairs(known: Mapping[str, str], given: Sequence[str], flag: str) -> dict[str, str]:
     """given: `name=value` to set, `name-` to remove."""
     values = dict(known)
     wrong = [pair for pair in given if pair.find("=") < 1 and (not pair.endswith("-") or pair == "-")]

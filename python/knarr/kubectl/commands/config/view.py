@@ -9,7 +9,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import Kubeconfigs
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.output import PRINT, formatted
+from knarr.kubectl.printers.output import PRINT, format_printer
 from knarr.kubectl.session import Session
 
 _FILES: Final = {"clusters": ("certificate-authority",), "users": ("client-certificate", "client-key")}
@@ -25,11 +25,11 @@ _HIDDEN: Final = {
 def _view(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
-        raise line.misused(f"unexpected arguments: [{' '.join(line.words)}]")
+        raise line.usage_error(f"unexpected arguments: [{' '.join(line.words)}]")
     if not flags.merge and not flags.kubeconfig:
         raise CommandError("if merge==false a precise file must be specified")
     config = Kubeconfigs(session)
-    show = formatted(session, flags.output or "yaml", sort=False)
+    show = format_printer(session, flags.output or "yaml", sort=False)
     if flags.minify:
         _minify(config, flags.context)
     if flags.flatten:

@@ -11,14 +11,14 @@ from knarr.kubectl.printers.output import dry_run, printer
 from knarr.kubectl.resource import raw
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, manifests
 from knarr.kubectl.resource.editor import LINE_ENDINGS, edit
-from knarr.kubectl.resource.mutation import RECORD, query, saved, sourced
+from knarr.kubectl.resource.mutation import RECORD, query, with_saved_config, with_source
 from knarr.kubectl.session import Object, Place, Session
 
 
 def _create(session: Session, line: Line) -> None:
     flags = line.flags
     if line.words:
-        raise line.misused(f"Unexpected args: [{' '.join(line.words)}]")
+        raise line.usage_error(f"Unexpected args: [{' '.join(line.words)}]")
     if not flags.filename:
         raise CommandError("must specify one of -f and -k")
     if flags.raw:
@@ -30,7 +30,7 @@ def _create(session: Session, line: Line) -> None:
 
     def create(original: Item, item: Object) -> None:
         place = Place(session.kind_of(item), (item.get("metadata") or {}).get("namespace") or original.place.namespace)
-        item = saved(item, flags)
+        item = with_saved_config(item, flags)
         show(item if how == "client" else session.ask("POST", place.path(), parameters, item))
 
     for each in manifests(session, flags, errors):
@@ -41,7 +41,7 @@ def _create(session: Session, line: Line) -> None:
             else:
                 create(each, each.object)
         except ApiError as error:
-            errors.append(sourced(error, "creating", each.source))
+            errors.append(with_source(error, "creating", each.source))
     raise_all(errors)
     if not count:
         raise CommandError("no objects passed to create")

@@ -17,14 +17,14 @@ def _job(session: Session, line: Line) -> None:
     if command and flags.from_:
         raise CommandError("cannot specify --from and command")
     if flags.from_:
-        item = _of_cronjob(session, name, flags.from_)
+        item = _job_from_cronjob(session, name, flags.from_)
     else:
         spec = {"template": template([container(name, flags.image, command)], restart="Never")}
         item = draft(session, JOBS, metadata(name), spec=spec, status={})
     create(session, JOBS, item, "failed to create job: ")
 
 
-def _of_cronjob(session: Session, name: str, source: str) -> Object:
+def _job_from_cronjob(session: Session, name: str, source: str) -> Object:
     """The job that a CronJob (`cronjob/tick`) would start now. The CronJob owns it."""
     word, slash, cronjob = source.partition("/")
     if not slash:

@@ -14,7 +14,7 @@ from knarr.kubectl.generators.objects import name_of
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.session import Object, Session
 
-_BOUND: Final = ("Node", "Pod", "Secret")
+_BINDABLE_KINDS: Final = ("Node", "Pod", "Secret")
 
 
 def _token(session: Session, line: Line) -> None:
@@ -51,8 +51,8 @@ def _check(flags: Flags) -> None:
         for name in ("bound-object-name", "bound-object-uid"):
             if flags.is_given(name):
                 raise CommandError(f"--{name} can only be set if --bound-object-kind is provided")
-    elif flags.bound_object_kind not in _BOUND:
-        raise CommandError(f"supported --bound-object-kind values are {', '.join(_BOUND)}")
+    elif flags.bound_object_kind not in _BINDABLE_KINDS:
+        raise CommandError(f"supported --bound-object-kind values are {', '.join(_BINDABLE_KINDS)}")
     elif not flags.bound_object_name:
         raise CommandError("--bound-object-name is required if --bound-object-kind is provided")
 

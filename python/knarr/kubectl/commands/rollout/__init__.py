@@ -8,11 +8,11 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Line
-from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.generators.objects import draft_printer
 from knarr.kubectl.printers.output import PRINT
 from knarr.kubectl.resource.builder import FILES, SELECTOR
 from knarr.kubectl.resource.mutation import field_manager, query
-from knarr.kubectl.resource.update import Change, difference, gather
+from knarr.kubectl.resource.update import Change, difference, fetch_all
 from knarr.kubectl.session import Session
 from knarr.kubectl.workloads.rollouts import check
 
@@ -20,12 +20,12 @@ from knarr.kubectl.workloads.rollouts import check
 FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))
 
 
-def control(session: Session, line: Line, change: Change, done: str) -> None:
+def patch_workloads(session: Session, line: Line, change: Change, done: str) -> None:
     """For pause, resume and restart. change: changes an object, or raises CommandError. Raises the errors of all
     objects."""
     check(line)
-    show = made_printer(session, done)
-    items, errors = gather(session, line, lists=True)
+    show = draft_printer(session, done)
+    items, errors = fetch_all(session, line, lists=True)
     if not items and not errors:
         session.warn(f"No resources found in {session.namespace} namespace.")
     for place, before, _ in items:

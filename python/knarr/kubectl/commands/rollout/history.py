@@ -5,12 +5,12 @@ from __future__ import annotations
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.generators.objects import made_printer
+from knarr.kubectl.generators.objects import draft_printer
 from knarr.kubectl.printers.output import PRINT, printer
 from knarr.kubectl.printers.tabwriter import align
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
 from knarr.kubectl.session import Object, Session
-from knarr.kubectl.workloads.rollouts import CAUSE, Revision, check, check_kind, described, revisions
+from knarr.kubectl.workloads.rollouts import CAUSE, Revision, check, check_kind, describe_template, revisions
 
 
 def _history(session: Session, line: Line) -> None:
@@ -27,7 +27,7 @@ def _history(session: Session, line: Line) -> None:
             raise CommandError("unable to find the specified revision")
         if line.flags.output:
             for each in chosen:
-                made_printer(session, "")(_restored(item.object, each))
+                draft_printer(session, "")(_object_at_revision(item.object, each))
         else:
             told = f"with revision #{wanted}" if wanted else ""
             printer(session, f"{told}\n{_text(chosen, detailed=bool(wanted))}")(item.object)
@@ -43,12 +43,12 @@ def _text(found: list[Revision], *, detailed: bool) -> str:
         if "revision" not in found[0].source and cause:  # a ReplicaSet's
             meta = template.get("metadata") or {}
             template |= {"metadata": meta | {"annotations": (meta.get("annotations") or {}) | {CAUSE: cause}}}
-        return described(template)
+        return describe_template(template)
     rows = [f"{each.number}\t{each.cause or '<none>'}" for each in found]
     return align("\n".join(["REVISION\tCHANGE-CAUSE", *rows])) + "\n"
 
 
-def _restored(item: Object, revision: Revision) -> Object:
+def _object_at_revision(item: Object, revision: Revision) -> Object:
     """The ReplicaSet of a Deployment's revision. For other kinds, the object as it was at that revision."""
     if "revision" not in revision.source:
         return revision.source

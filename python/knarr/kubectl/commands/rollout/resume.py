@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.commands.rollout import FLAGS, control
+from knarr.kubectl.commands.rollout import FLAGS, patch_workloads
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Session
 
 
 def _resume(session: Session, line: Line) -> None:
-    control(session, line, _change, "resumed")
+    patch_workloads(session, line, _change, "resumed")
 
 
 def _change(item: Object) -> None:

@@ -12,10 +12,19 @@ from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run, printer
 from knarr.kubectl.resource.builder import FILES, SELECTOR, Item, for_each
 from knarr.kubectl.resource.mutation import LAST_APPLIED
 from knarr.kubectl.session import Object, Place, Session
-from knarr.kubectl.workloads.rollouts import HASH, REVISION, Revision, check, check_kind, described, revisions, same
+from knarr.kubectl.workloads.rollouts import (
+    HASH,
+    REVISION,
+    Revision,
+    check,
+    check_kind,
+    describe_template,
+    revisions,
+    same_template,
+)
 
 #: Annotations of the deployment that do not belong to a revision.
-_OWN: Final = (
+_KEPT_ANNOTATIONS: Final = (
     LAST_APPLIED,
     REVISION,
     "deployment.kubernetes.io/revision-history",
@@ -30,23 +39,23 @@ def _undo(session: Session, line: Line) -> None:
     how = dry_run(line.flags)
 
     def undo(item: Item) -> None:
-        done = _return(session, item.place, item.object, line.flags.to_revision, how)
+        done = _roll_back(session, item.place, item.object, line.flags.to_revision, how)
         printer(session, done)(item.object)
 
     for_each(session, line, undo, lists=True)
 
 
-def _return(session: Session, place: Place, item: Object, number: int, how: str) -> str:
+def _roll_back(session: Session, place: Place, item: Object, number: int, how: str) -> str:
     """Go back to a revision; 0: the one before the current one. Returns what has been done. Raises CommandError."""
     kind = item["kind"]
     check_kind(place, "rollbacker", "rollbacker")
-    revision = _chosen(revisions(session, place, item), number, item)
+    revision = _find_revision(revisions(session, place, item), number, item)
     if how == "client":
-        return ("" if kind == "Deployment" else "will roll back to ") + described(revision.template)
+        return ("" if kind == "Deployment" else "will roll back to ") + describe_template(revision.template)
     if item["spec"].get("paused"):
         hint = "resume it first with 'kubectl rollout resume' and try again"
         raise CommandError(f"you cannot rollback a paused deployment; {hint}")
-    if same(revision.template, item["spec"]["template"]):
+    if same_template(revision.template, item["spec"]["template"]):
         return f"skipped rollback (current template already matches revision {number})"
     query = {"dryRun": "All"} if how == "server" else {}
     try:
@@ -59,7 +68,7 @@ def _return(session: Session, place: Place, item: Object, number: int, how: str)
     return "rolled back"
 
 
-def _chosen(found: list[Revision], number: int, item: Object) -> Revision:
+def _find_revision(found: list[Revision], number: int, item: Object) -> Revision:
     if number:
         for revision in found:
             if revision.number == number:
@@ -77,9 +86,9 @@ def _deployment_patch(item: Object, revision: Revision) -> list[Object]:
     meta = revision.template.get("metadata") or {}
     labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != HASH}
     template = revision.template | {"metadata": meta | {"labels": labels}}
-    own = {key: value for key, value in (item["metadata"].get("annotations") or {}).items() if key in _OWN}
+    own = {key: value for key, value in (item["metadata"].get("annotations") or {}).items() if key in _KEPT_ANNOTATIONS}
     theirs = revision.source["metadata"].get("annotations") or {}
-    annotations = own | {key: value for key, value in theirs.items() if key not in _OWN}
+    annotations = own | {key: value for key, value in theirs.items() if key not in _KEPT_ANNOTATIONS}
     return [
         {"op": "replace", "path": "/spec/template", "value": template},
         {"op": "replace", "path": "/metadata/annotations", "value": annotations},

@@ -12,7 +12,7 @@ from knarr.client.errors import ApiError
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
-from knarr.kubectl.resource.update import CONTAINERS, SET, chosen, gather, pod_spec, set_fields
+from knarr.kubectl.resource.update import CONTAINERS, SET, fetch_all, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 from knarr.values import variable
 
@@ -31,11 +31,11 @@ def _env(session: Session, line: Line) -> None:
         raise CommandError("when specifying --keys, a configmap or secret must be provided with --from")
     wanted, removed = parse([*flags.env, *words])
     if flags.from_:
-        wanted += _imported(session, flags)
+        wanted += _import_variables(session, flags)
     wanted = [each | {"name": flags.prefix + each["name"]} for each in wanted]
 
     def change(item: Object) -> None:
-        containers = list(chosen(pod_spec(item), flags.containers))
+        containers = list(matching_containers(pod_spec(item), flags.containers))
         if not containers:
             name = f"{item['kind']}/{item['metadata']['name']}"
             session.warn(f'Warning: {name} does not have any containers matching "{flags.containers}"')
@@ -43,7 +43,7 @@ def _env(session: Session, line: Line) -> None:
             env = container.get("env") or []
             if not flags.overwrite:
                 _check_overwrites(env, wanted)
-            changed = updated(env, wanted, removed)
+            changed = update_variables(env, wanted, removed)
             if flags.list:
                 session.say(f"# {item['kind']} {item['metadata']['name']}, container {container['name']}")
                 _list(session, item, container, changed)
@@ -96,9 +96,9 @@ def _variable(name: str, value: str) -> Object:
     return {"name": name} | ({"value": value} if value else {})
 
 
-def _imported(session: Session, flags: Flags) -> list[Object]:
+def _import_variables(session: Session, flags: Flags) -> list[Object]:
     """Variables that refer to the keys of the ConfigMap or Secret of --from."""
-    items, errors = gather(session, Line(flags.without("filename", "all", "selector"), [flags.from_]))
+    items, errors = fetch_all(session, Line(flags.without("filename", "all", "selector"), [flags.from_]))
     raise_all(errors)
     found = []
     for item in (item.object for item in items):
@@ -122,7 +122,7 @@ def _check_overwrites(env: list[Object], wanted: list[Object]) -> None:
             raise CommandError(f"'{name}' already has a value ({values[name]}), and --overwrite is false")
 
 
-def updated(env: list[Object], wanted: list[Object], removed: list[str]) -> list[Object]:
+def update_variables(env: list[Object], wanted: list[Object], removed: list[str]) -> list[Object]:
     """Changed variables keep their places, and new ones follow. If one is given twice, the first counts."""
     new = {each["name"]: each for each in reversed(wanted) if each["name"] not in removed}
     kept = {each["name"]: new.get(each["name"], each) for each in env if each["name"] not in removed}
@@ -134,7 +134,7 @@ def _list(session: Session, item: Object, container: Object, env: list[Object]) 
     for each in env:
         if session.flags.resolve and "valueFrom" in each:
             try:
-                each = _variable(each["name"], _resolved(session, item, container, each["valueFrom"]))
+                each = _variable(each["name"], _resolve_value(session, item, container, each["valueFrom"]))
             except (ApiError, CommandError) as error:
                 reason = error.message if isinstance(error, ApiError) else str(error)
                 failures.setdefault(reason, []).append(each["name"])
@@ -143,7 +143,7 @@ def _list(session: Session, item: Object, container: Object, env: list[Object]) 
         session.warn(f"error retrieving reference for {names}: {reason}")
 
 
-def _resolved(session: Session, item: Object, container: Object, source: Object) -> str:
+def _resolve_value(session: Session, item: Object, container: Object, source: Object) -> str:
     """The value of a valueFrom. Like kubectl, it takes fields from the object itself, not from a pod of it. Raises
     ApiError, CommandError."""
     from knarr.kubectl.describe.containers import resource_amount

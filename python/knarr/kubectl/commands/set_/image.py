@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.errors import CommandError, Several, raise_all
+from knarr.kubectl.errors import AggregateError, CommandError, raise_all
 from knarr.kubectl.flags import Line
 from knarr.kubectl.resource.label_annotate import split
-from knarr.kubectl.resource.update import SET, chosen, pod_spec, set_fields
+from knarr.kubectl.resource.update import SET, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -24,7 +24,7 @@ def _image(session: Session, line: Line) -> None:
     def change(item: Object) -> None:
         spec = pod_spec(item)
         for name, image in images.items():
-            containers = [each for each in chosen(spec, "*") if name in ("*", each["name"])]
+            containers = [each for each in matching_containers(spec, "*") if name in ("*", each["name"])]
             if not containers:  # the others are changed nevertheless
                 errors.append(CommandError(f'error: unable to find container named "{name}"'))
             for container in containers:
@@ -33,7 +33,7 @@ def _image(session: Session, line: Line) -> None:
     failure = "failed to patch image update to pod template: "
     try:
         set_fields(session, line, resources, change, done="image updated", failure=failure)
-    except Several as several:
+    except AggregateError as several:
         errors += several.errors
     except CommandError as error:
         errors.append(error)

@@ -6,7 +6,7 @@ from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import amounts
-from knarr.kubectl.resource.update import CONTAINERS, SET, chosen, pod_spec, set_fields
+from knarr.kubectl.resource.update import CONTAINERS, SET, matching_containers, pod_spec, set_fields
 from knarr.kubectl.session import Object, Session
 
 
@@ -19,7 +19,7 @@ def _resources(session: Session, line: Line) -> None:
     wanted = {"limits": amounts(flags.limits), "requests": amounts(flags.requests)}
 
     def change(item: Object) -> None:
-        containers = list(chosen(pod_spec(item), flags.containers))
+        containers = list(matching_containers(pod_spec(item), flags.containers))
         if not containers:
             raise CommandError(f"error: unable to find container named {flags.containers}")
         for container in containers:

@@ -14,9 +14,9 @@ from knarr.kubectl.printers.metrics import (
     Usage,
     cells,
     check,
-    measured,
+    fetch_metrics,
     order,
-    used,
+    total_usage,
 )
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import SELECTOR
@@ -31,30 +31,30 @@ def _top(session: Session, line: Line) -> None:
     if name and flags.selector:
         raise CommandError("only one of NAME or --selector can be provided")
     query = {"labelSelector": flags.selector}
-    metrics = measured(session, "nodes", name, query)
+    metrics = fetch_metrics(session, "nodes", name, query)
     if not metrics:
         raise CommandError("metrics not available yet")
     nodes = [session.get(f"/api/v1/nodes/{name}")] if name else session.get("/api/v1/nodes", query)["items"]
     field = "capacity" if flags.show_capacity else "allocatable"
-    room = {node["metadata"]["name"]: _room(node, field) for node in nodes}
-    usage = {each["metadata"]["name"]: used([each["usage"]]) for each in metrics}
+    room = {node["metadata"]["name"]: _node_resources(node, field) for node in nodes}
+    usage = {each["metadata"]["name"]: total_usage([each["usage"]]) for each in metrics}
     head = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"] + ["SWAP(bytes)", "SWAP(%)"] * flags.show_swap
     rows = [] if flags.no_headers else [head]
     for node in sorted(usage, key=lambda node: (order(flags.sort_by, usage[node]), node)):
-        rows.append([node, *_shares(usage[node], room.get(node, {}), swap=flags.show_swap)])
+        rows.append([node, *_usage_cells(usage[node], room.get(node, {}), swap=flags.show_swap)])
     rows += [[node, *[_UNKNOWN] * (len(head) - 1)] for node in sorted(room.keys() - usage.keys())]
     session.say(Table().lines([*row, ""] for row in rows), end="")
 
 
-def _room(node: Object, field: str) -> Usage:
+def _node_resources(node: Object, field: str) -> Usage:
     """A node's capacity or allocatable resources. Only some nodes report their swap space."""
-    room = used([node["status"].get(field) or {}])
+    room = total_usage([node["status"].get(field) or {}])
     del room["swap"]
     swap = ((node["status"].get("nodeInfo") or {}).get("swap") or {}).get("capacity")
     return room if swap is None else room | {"swap": Quantity(str(swap))}
 
 
-def _shares(usage: Usage, room: Usage, *, swap: bool) -> list[str]:
+def _usage_cells(usage: Usage, room: Usage, *, swap: bool) -> list[str]:
     """`250m`, `6%`, `128Mi`, `1%`. room: empty for a node that has just gone."""
     shares = []
     for name, cell in zip(usage, cells(usage, swap=swap), strict=False):

@@ -5,10 +5,20 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.describe.values import duration, parsed
+from knarr.kubectl.describe.values import duration, parse_timestamp
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
-from knarr.kubectl.printers.metrics import NO_HEADERS, PROTOBUF, SHOW_SWAP, SORT_BY, cells, check, measured, order, used
+from knarr.kubectl.printers.metrics import (
+    NO_HEADERS,
+    PROTOBUF,
+    SHOW_SWAP,
+    SORT_BY,
+    cells,
+    check,
+    fetch_metrics,
+    order,
+    total_usage,
+)
 from knarr.kubectl.printers.tabwriter import Table
 from knarr.kubectl.resource.builder import ALL_NAMESPACES, FIELD_SELECTOR, SELECTOR, selectors
 from knarr.kubectl.session import Object, Params, Session
@@ -22,12 +32,12 @@ def _top(session: Session, line: Line) -> None:
     if name and any(query.values()):
         raise CommandError("only one of NAME or selector can be provided")
     pods = "pods" if flags.all_namespaces else f"namespaces/{session.namespace}/pods"
-    metrics = measured(session, pods, name, query)
+    metrics = fetch_metrics(session, pods, name, query)
     if not metrics:
         _check_age(session, pods, query)
         session.warn("No resources found" + ("" if flags.all_namespaces else f" in {session.namespace} namespace."))
         return
-    usage = [(pod, used(container["usage"] for container in pod["containers"])) for pod in metrics]
+    usage = [(pod, total_usage(container["usage"] for container in pod["containers"])) for pod in metrics]
     usage.sort(key=lambda pair: (order(flags.sort_by, pair[1]), *_place(pair[0])))
     rows: list[list[str]] = []
     swap = flags.show_swap
@@ -42,7 +52,10 @@ def _top(session: Session, line: Line) -> None:
     head += ["SWAP(bytes)"] * swap
     if flags.sum:
         empty = [""] * (len(head) - 2)
-        rows += [[*empty, "________", "________"], [*empty, *cells(used(total for _, total in usage), swap=swap)]]
+        rows += [
+            [*empty, "________", "________"],
+            [*empty, *cells(total_usage(total for _, total in usage), swap=swap)],
+        ]
     if not flags.no_headers:
         rows.insert(0, head)
     session.say(Table().lines([*row, ""] for row in rows), end="")
@@ -53,7 +66,7 @@ def _place(pod: Object) -> tuple[str, str]:
 
 
 def _containers(pod: Object, sort_by: str, *, swap: bool) -> list[list[str]]:
-    usage = [(container["name"], used([container["usage"]])) for container in pod["containers"]]
+    usage = [(container["name"], total_usage([container["usage"]])) for container in pod["containers"]]
     usage.sort(key=lambda pair: (order(sort_by, pair[1]), pair[0]))
     return [[name, *cells(amounts, swap=swap)] for name, amounts in usage]
 
@@ -62,7 +75,7 @@ def _check_age(session: Session, pods: str, query: Params) -> None:
     """Raises CommandError if there are pods, and says whether it is too early for their metrics."""
     found = session.get(f"/api/v1/{pods}", query).get("items") or []
     for pod in found:
-        age = (datetime.now(UTC) - parsed(pod["metadata"]["creationTimestamp"])).total_seconds()
+        age = (datetime.now(UTC) - parse_timestamp(pod["metadata"]["creationTimestamp"])).total_seconds()
         if age > _DELAY_SECONDS:
             namespace, name = _place(pod)
             raise CommandError(f"Metrics not available for pod {namespace}/{name}, age: {duration(age)}")

@@ -43,7 +43,7 @@ def _port(text: str, node_port: int) -> Object:
     aim: int | str = number
     if colon:
         aim = int(target) if re.fullmatch(r"[+-]?\d+", target) else target
-        wrong = port_name(aim) if isinstance(aim, str) else _outside(aim)
+        wrong = port_name(aim) if isinstance(aim, str) else _port_range_errors(aim)
         if wrong:
             raise CommandError(",".join(wrong))
     made: Object = {"name": text.replace(":", "-"), "protocol": "TCP", "port": number, "targetPort": aim}
@@ -58,7 +58,7 @@ def _number(text: str) -> int:
     return int(text)
 
 
-def _outside(port: int) -> list[str]:
+def _port_range_errors(port: int) -> list[str]:
     return [] if 1 <= port <= 65535 else ["must be between 1 and 65535, inclusive"]
 
 
