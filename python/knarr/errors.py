@@ -139,7 +139,8 @@ class StatusError(Exception):
 
     @staticmethod
     def invalid(group: str, kind: str, name: str, causes: Sequence[Object]) -> Invalid:
-        """causes: those that belong to a field, from `cause`; the message joins them like Kubernetes' aggregate."""
+        """A validation error. causes: those that belong to a field, from `cause`; the message joins them like
+        Kubernetes' aggregate."""
         texts = list(
             dict.fromkeys(f"{c['field']}: {c['message']}" if c.get("field") else str(c["message"]) for c in causes)
         )

@@ -63,7 +63,7 @@ async def check_pod(http: HttpClient, pod: Object, options: Options) -> Verdict:
 
 
 def verdict(pod: Object, options: Options, owner_error: ApiError | None = None) -> Verdict:
-    """owner_error: why the pod's DaemonSet cannot be read."""
+    """Decide whether to remove a pod. owner_error: why the pod's DaemonSet cannot be read."""
     # A DaemonSet ignores that a node is unschedulable: it would create the pod again.
     if _daemon_set(pod) and not (isinstance(owner_error, NotFound) and options.force):
         if owner_error is not None:

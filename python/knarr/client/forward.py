@@ -28,7 +28,7 @@ async def check_access(http: HttpClient, path: str) -> None:
 
 
 def listen(address: str, port: int) -> socket.socket:
-    """port 0: any free one. Raises OSError."""
+    """Open a listening socket. port 0: any free one. Raises OSError."""
     return socket.create_server((address, port), family=socket.AF_INET6 if ":" in address else socket.AF_INET)
 
 

@@ -21,7 +21,7 @@ class OutOfBounds(PathError):
 
 
 class JsonPath:
-    """allow_missing: a missing field is no error, but an empty result. Raises PathError."""
+    """A parsed template. allow_missing: a missing field is no error, but an empty result. Raises PathError."""
 
     def __init__(self, template: str, *, allow_missing: bool = True) -> None:
         self.template, self._allow_missing = template, allow_missing

@@ -62,7 +62,7 @@ class Resource:
 
 
 class WatchEvent(NamedTuple):
-    """type: ADDED, MODIFIED, DELETED or BOOKMARK (an ERROR is raised as an exception)."""
+    """One change. type: ADDED, MODIFIED, DELETED or BOOKMARK (an ERROR is raised as an exception)."""
 
     type: str
     object: Object

@@ -39,7 +39,7 @@ def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: Skip | None =
 
 
 def _write(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, original: Path | None) -> None:
-    """original: the earlier file that a hard link names."""
+    """Extract one entry. original: the earlier file that a hard link names."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if member.isdir():
         path.mkdir(exist_ok=True)

@@ -110,7 +110,7 @@ class Demand:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a node, or namespace/name of a claim, which may be bound later than its pods."""
+    """The key is /name of a node, or namespace/name of a claim, which may be bound later than its pods."""
     plan = Plan()
     namespace, name = split(key)
     if namespace:

@@ -227,9 +227,9 @@ def _format_selector(selector: Object) -> str:
 def _unmanaged_message(found: Budget) -> str:
     return (
         f"Pods selected by this PodDisruptionBudget (selector: {_format_selector(found.selector or {})}) were "
-        "found to be unmanaged. "
-        "As a result, the status of the PDB cannot be calculated correctly, which may result in undefined "
-        'behavior. To account for these pods please set ".spec.minAvailable" field of the PDB to an integer value.'
+        "found to be unmanaged. As a result, the status of the PDB cannot be calculated correctly, which "
+        'may result in undefined behavior. To account for these pods please set ".spec.minAvailable" '
+        "field of the PDB to an integer value."
     )
 
 

@@ -33,7 +33,8 @@ class Claim(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a pod or a claim. A claim is named POD-VOLUME, and both names may contain hyphens."""
+    """The key is namespace/name of a pod or a claim. A claim is named POD-VOLUME, and both names may contain
+    hyphens."""
     plan = Plan()
     namespace, name = split(key)
     parts = name.split("-")

@@ -7,7 +7,7 @@ Source: kubernetes `apiserver/pkg/util/flowcontrol/apf_controller.go`.
 from __future__ import annotations
 
 from datetime import datetime
-from typing import Annotated, Any, Final, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
 from knarr.client.resources import FLOW_SCHEMAS, PRIORITY_LEVEL_CONFIGURATIONS
 from knarr.controllers.runtime.declare import Controller, Views, Watch, Writes
@@ -15,8 +15,6 @@ from knarr.controllers.runtime.objects import condition, split
 from knarr.controllers.runtime.plan import Plan, Write
 from knarr.controllers.runtime.wakes import Every, Itself
 from knarr.kits.text.timestamps import format_time
-
-_GROUP: Final = "flowcontrol.apiserver.k8s.io"
 
 
 class FlowSchema(NamedTuple):

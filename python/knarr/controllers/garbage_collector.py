@@ -40,7 +40,7 @@ class GraphNode(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: the uid of an object that some view has known."""
+    """The key is the uid of an object that some view has known."""
     plan = Plan()
     found = _find(views, key)
     if found is None:

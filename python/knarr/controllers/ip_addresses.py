@@ -39,7 +39,7 @@ class Address(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /address, or a Service's other kind of allocated value."""
+    """The key is /address, or a Service's other kind of allocated value."""
     plan, address = Plan(), split(key)[1]
     found = views[Address].get("", address)
     holder = next(iter(views[Service].with_field("spec.clusterIP", address)), None) if _is_address(address) else None

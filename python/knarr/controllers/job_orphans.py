@@ -51,8 +51,8 @@ class TrackedPod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a pod that has changed, or of a Job that has finished or disappeared. The pods of such a
-    Job may never change again."""
+    """The key is namespace/name of a pod that has changed, or of a Job that has finished or disappeared. The pods of
+    such a Job may never change again."""
     plan = Plan()
     namespace, name = split(key)
     pods = [pod for pod in views[TrackedPod].with_field(_JOB_NAME, name) if pod.namespace == namespace]

@@ -63,7 +63,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: namespace/name of a claim or a pod, /name of a volume or a node, or /uid of a volume's claim."""
+    """The key is namespace/name of a claim or a pod, /name of a volume or a node, or /uid of a volume's claim."""
     plan = Plan()
     namespace, name = split(key)
     if not namespace:

@@ -41,7 +41,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /namespace. Its claims are handled together, so that they share one list of pods."""
+    """The key is /namespace. Its claims are handled together, so that they share one list of pods."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
     writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]

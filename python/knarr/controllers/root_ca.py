@@ -33,7 +33,8 @@ class Namespace(NamedTuple):
 
 
 class ConfigMap(NamedTuple):
-    """ca: the only data key that matters. Other ConfigMaps do not have it, so only their names are stored here."""
+    """A ConfigMap. ca: the only data key that matters. Other ConfigMaps do not have it, so only their names are stored
+    here."""
 
     namespace: str
     name: str

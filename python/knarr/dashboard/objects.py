@@ -31,7 +31,7 @@ def redact(secret: Object) -> Object:
 
 
 def details(resource: Resource, item: Object, reveal: bool) -> Object:
-    """reveal: include the values of a Secret."""
+    """The data for an object's page. reveal: include the values of a Secret."""
     if is_secret(resource) and not reveal:
         item = redact(item)
     metadata = {key: value for key, value in item["metadata"].items() if key != "managedFields"}

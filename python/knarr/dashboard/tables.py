@@ -94,7 +94,7 @@ class Rows:
         return revision
 
     def _put(self, table: Object, items: list[Object], deleted: bool = False) -> None:
-        """items: the objects, in case the response is no Table."""
+        """Apply a Table response. items: the objects, in case the response is no Table."""
         if table.get("kind") == "Table" and table.get("apiVersion", "").startswith("meta.k8s.io/"):
             self.columns = table.get("columnDefinitions") or self.columns
             rows = table.get("rows") or []

@@ -80,7 +80,7 @@ def code_name(error: grpc.aio.AioRpcError) -> str:
 
 
 def unix_channel(endpoint: str, *extra_options: tuple[str, int]) -> grpc.aio.Channel:
-    """endpoint: `unix:///path` or a path."""
+    """Open a channel to a unix socket. endpoint: `unix:///path` or a path."""
     target = endpoint if "://" in endpoint else f"unix://{endpoint}"
     options = [
         ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),

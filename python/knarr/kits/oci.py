@@ -46,7 +46,7 @@ class Archive:
         return descriptor, f"sha256:{hashlib.sha256(data).hexdigest()}"
 
     def image(self, name: str, layers: Sequence[tuple[dict[str, object], str]], **config: object) -> None:
-        """config: the OCI image's config fields (Entrypoint, Cmd, Env, User, WorkingDir)."""
+        """Add an image. config: the OCI image's config fields (Entrypoint, Cmd, Env, User, WorkingDir)."""
         config.setdefault("Env", ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"])
         target = {"architecture": self._architecture, "os": "linux"}
         document = {

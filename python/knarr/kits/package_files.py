@@ -7,5 +7,5 @@ from pathlib import Path
 
 
 def package_file(path: str) -> Path:
-    """path: below the package `knarr`, with slashes."""
+    """Locate a data file. path: below the package `knarr`, with slashes."""
     return Path(__file__).parents[1] / path

@@ -81,7 +81,7 @@ class Counter(_Metric):
 
 
 class Histogram(_Metric):
-    """bounds: ascending, without infinity."""
+    """Counts values in buckets. bounds: ascending, without infinity."""
 
     def __init__(self, name: str, help: str, bounds: Sequence[float], *labels: str) -> None:
         super().__init__(name, help, labels, len(bounds) + 2)  # two more for the +Inf bucket and the sum

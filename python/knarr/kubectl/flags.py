@@ -142,8 +142,8 @@ class Line:
 
 
 def parse(flags: Sequence[Flag], arguments: Sequence[str], *, command: str) -> Line:
-    """command: as the user called it (`kubectl get`), for messages. Of two flags with one name, the first counts.
-    Raises UsageError."""
+    """Parse a command line. command: as the user called it (`kubectl get`), for messages. Of two flags with one name,
+    the first counts. Raises UsageError."""
     long: dict[str, Flag] = {}
     for flag in flags:
         long.setdefault(flag.name, flag)

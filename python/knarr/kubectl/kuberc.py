@@ -37,7 +37,7 @@ class Alias(NamedTuple):
 
 
 class Preferences(NamedTuple):
-    """defaults: commands with their options."""
+    """The contents of a kuberc. defaults: commands with their options."""
 
     aliases: Mapping[str, Alias] = {}
     defaults: Sequence[tuple[str, Options]] = ()

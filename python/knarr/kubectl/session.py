@@ -89,7 +89,8 @@ class Place:
 
 
 class Session:
-    """program: the command that the user has typed (`kubectl`). fallback: for users who have no kubeconfig."""
+    """The context of one command. program: the command that the user has typed (`kubectl`). fallback: for users who
+    have no kubeconfig."""
 
     def __init__(self, flags: Flags, program: str, fallback: Fallback = None) -> None:
         self.flags = flags
@@ -249,7 +250,7 @@ class Session:
         return self.ask("GET", path, params, accept=accept)
 
     def patch(self, path: str, how: str, body: Any, params: Params | None = None) -> Object:
-        """how: json, merge, strategic or apply."""
+        """Send a patch. how: json, merge, strategic or apply."""
         answer: Object = self.ask("PATCH", path, params, body, content_type=PATCH_TYPES[how])
         return answer
 

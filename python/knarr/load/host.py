@@ -91,8 +91,8 @@ class Usage:
         return time.monotonic(), time.process_time(), busy / os.sysconf("SC_CLK_TCK")
 
     def summarize(self) -> dict[str, Any]:
-        """cores: how many the harness used; share: its part of the CPU time on this machine; tired: no core was free,
-        so latencies include delays of the harness."""
+        """The usage so far. cores: how many the harness used; share: its part of the CPU time on this machine; tired:
+        no core was free, so latencies include delays of the harness."""
         wall, own, machine = (now - then for now, then in zip(self._sample(), self._began, strict=True))
         return {
             "cores": round(own / wall, 2),

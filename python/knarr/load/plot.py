@@ -101,7 +101,7 @@ def _moment_labels(result: Result, x: Scale) -> list[tuple[float, int, str, str]
 
 
 def _line(number: int, points: Sequence[tuple[float, float, str]]) -> Iterator[str]:
-    """points: x, y, tooltip."""
+    """Draw one series. points: x, y, tooltip."""
     stroke, style = f'fill="none" stroke="{_COLORS[number % len(_COLORS)]}" stroke-width="1.5"', number % len(_DASHES)
     path = " ".join(f"{x},{y}" for x, y, _ in points)
     yield f'<polyline points="{path}" {stroke} stroke-dasharray="{_DASHES[style]}"/>'

@@ -206,7 +206,7 @@ class Meter:
         return whole
 
     def add(self, process: RoleProcess, now: float, cpu: float, memory: int) -> None:
-        """cpu: seconds used since the start. memory: resident bytes."""
+        """Record a sample. cpu: seconds used since the start. memory: resident bytes."""
         row = self._rows.setdefault(process, {"cpu_seconds": 0.0, "memory_mib": 0.0, "seconds": []})
         before, used = self._last.get(process.pid, (now, cpu))
         self._last[process.pid] = (now, cpu)

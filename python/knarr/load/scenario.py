@@ -186,7 +186,7 @@ def find(word: str, given: Mapping[str, float | str]) -> Scenario:
 
 
 def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:
-    """name: used in messages."""
+    """Parse a YAML scenario. name: used in messages."""
     try:
         documents = read(text)
     except FileError as error:
@@ -263,7 +263,7 @@ class Reader:
         self.used: set[str] = set()
 
     def step(self, given: Any, where: str) -> Step:
-        """given: a mapping from the step's name to its fields. Raises Refusal."""
+        """Parse one step. given: a mapping from the step's name to its fields. Raises Refusal."""
         if not isinstance(given, dict) or len(given) != 1:
             raise Refusal(f"{where} is not a mapping with one key, the step's name", _MANUAL)
         [(word, fields)] = given.items()

@@ -53,7 +53,7 @@ class Recorder:
         )
 
     def add(self, call: Call, began: float, seconds: float) -> None:
-        """began: from time.monotonic(). seconds: FAILED if it did not succeed."""
+        """Record a latency. began: from time.monotonic(). seconds: FAILED if it did not succeed."""
         times, latencies = self._samples[call]
         times.append(began - self.began)
         latencies.append(seconds)

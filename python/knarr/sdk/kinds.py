@@ -38,7 +38,7 @@ class Kinds:
         self._found: dict[str, Served] = {}
 
     async def find(self, kind: Any) -> Served:
-        """kind: a word as in kubectl, an object, or a class of knarr.types. Raises InputError."""
+        """Resolve a kind. kind: a word as in kubectl, an object, or a class of knarr.types. Raises InputError."""
         if isinstance(kind, Resource):
             word = f"{kind.api_version}/{kind.kind}"
         elif isinstance(kind, Mapping):

@@ -15,7 +15,6 @@ from zoneinfo import ZoneInfo
 from knarr._core import CronSchedule
 
 _HOUR: Final = 3600
-_DAY: Final = 86_400
 _SEARCH_YEARS: Final = 5  # a schedule with no run in this period never runs, such as February 30
 _MISSED_TIMES_MAX: Final = 100
 

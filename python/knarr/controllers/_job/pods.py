@@ -173,8 +173,8 @@ class PodBuilder:
         return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": spec}
 
     def pod(self, index: int | None, failed: tuple[int, int] | None) -> Object:
-        """index: None if the Job has no indexes. failed: the failure counts of the index, if failures are limited per
-        index."""
+        """The body of a new pod. index: None if the Job has no indexes. failed: the failure counts of the index, if
+        failures are limited per index."""
         if index is None:
             return self._any
         annotations = {INDEX: str(index)}

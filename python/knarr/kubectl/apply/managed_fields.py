@@ -34,8 +34,8 @@ def manager(flags: Flags) -> str:
 
 
 def migrate(session: Session, place: Place, item: Object, query: Mapping[str, str]) -> tuple[Object, bool]:
-    """item: the result of a server-side apply, and query its parameters. Returns the object's new state, and whether
-    the configuration must be applied again. Failures are only warnings."""
+    """Transfer field ownership. item: the result of a server-side apply, and query its parameters. Returns the object's
+    new state, and whether the configuration must be applied again. Failures are only warnings."""
     owner = query["fieldManager"]
     try:
         if owner == SERVER_SIDE and last_applied(item) and not _owners(item, "Apply"):

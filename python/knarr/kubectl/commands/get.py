@@ -143,7 +143,8 @@ def _fetch_all(session: Session, targets: Sequence[Place], *, accept: str) -> tu
 
 
 def _print_objects(session: Session, targets: Sequence[Place], show: Printer, *, single: bool) -> None:
-    """single: the command line names one object, which is printed as such; everything else is a List."""
+    """Print the targets. single: the command line names one object, which is printed as such; everything else is a
+    List."""
     flags = session.flags
     found, errors = _fetch_all(session, targets, accept=JSON)
     if single and errors:

@@ -48,7 +48,7 @@ def parse(text: str) -> Property:
 
 
 def value(kind: Any, text: str, *, raw: bool = False) -> object:
-    """raw: bytes are given as they are, not as base64. Raises CommandError."""
+    """Parse a property's value. raw: bytes are given as they are, not as base64. Raises CommandError."""
     if kind is bool:
         if text not in ("1", "t", "T", "TRUE", "true", "True", "0", "f", "F", "FALSE", "false", "False"):
             raise CommandError(f'strconv.ParseBool: parsing "{text}": invalid syntax')

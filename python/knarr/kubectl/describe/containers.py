@@ -55,7 +55,8 @@ def _identity(text: Text, container: Object, status: Object | None) -> None:
 
 
 def seccomp(text: Text, inside: Text, secured: Object) -> None:
-    """secured: a container, or a pod's spec. inside: where the name of a local profile goes."""
+    """Describe a seccomp profile. secured: a container, or a pod's spec. inside: where the name of a local profile
+    goes."""
     profile = (secured.get("securityContext") or {}).get("seccompProfile")
     if profile:
         text.field("SeccompProfile", profile["type"])

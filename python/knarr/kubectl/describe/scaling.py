@@ -41,7 +41,7 @@ def autoscaler(subject: Subject, text: Text) -> None:
 
 
 def _metric(text: Text, metric: Object, measured: Object) -> None:
-    """measured: the entry of the status for the same metric, or {}."""
+    """Describe one metric. measured: the entry of the status for the same metric, or {}."""
     kind = metric["type"]
     field = kind[:1].lower() + kind[1:]
     if field not in metric:

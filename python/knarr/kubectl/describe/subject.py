@@ -63,7 +63,8 @@ def events(subject: Subject) -> list[Object]:
 
 
 def events_about(subject: Subject, **involved: str) -> list[Object]:
-    """involved: fields of involvedObject, besides name and namespace. "" stands for any value."""
+    """Find an object's events. involved: fields of involvedObject, besides name and namespace. "" stands for any
+    value."""
     fields = {"name": subject.name, "namespace": subject.namespace} | {
         key: text for key, text in involved.items() if text
     }

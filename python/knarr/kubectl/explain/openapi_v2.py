@@ -19,7 +19,7 @@ _DESCRIPTION_INDENT: Final = 5
 
 
 class V2Explainer:
-    """recursive: list the fields of fields, without descriptions."""
+    """Explains a schema. recursive: list the fields of fields, without descriptions."""
 
     def __init__(self, document: Object, *, recursive: bool) -> None:
         self._definitions: Object = document["definitions"]
@@ -82,7 +82,7 @@ class V2Explainer:
         return said + ("\nFIELDS:\n" + self._fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
 
     def _fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
-        """known: the schemas that this one is in."""
+        """List a schema's fields. known: the schemas that this one is in."""
         said = ""
         properties = schema.get("properties") or {}
         for name in sorted(properties):

@@ -28,7 +28,7 @@ def find(document: Object, group: str, version: str, kind: str) -> Object | None
 
 
 class Explainer:
-    """recursive: list the fields of fields, without descriptions."""
+    """Explains a schema. recursive: list the fields of fields, without descriptions."""
 
     def __init__(self, document: Object, *, recursive: bool) -> None:
         self._document = document

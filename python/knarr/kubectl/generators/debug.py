@@ -58,7 +58,7 @@ class DebugOptions:
 
 
 def ephemeral_container(wanted: DebugOptions, name: str, target: str) -> Object:
-    """target: the container whose processes the new one shall see."""
+    """Build an ephemeral container. target: the container whose processes the new one shall see."""
     container = _new_container(wanted, name) | ({"targetContainerName": target} if target else {})
     _apply_profiles(container, wanted, "ephemeral")
     return container
@@ -83,8 +83,8 @@ def node_pod(wanted: DebugOptions, node: str, pod: str, name: str) -> Object:
 
 
 def copy_pod(wanted: DebugOptions, pod: Object, name: str, container: str) -> Object:
-    """name: of the copy. container: a new one, or one of the pod that is changed; "": only the images change. Raises
-    CommandError."""
+    """Copy a pod for debugging. name: of the copy. container: a new one, or one of the pod that is changed; "": only
+    the images change. Raises CommandError."""
     spec = deepcopy(pod["spec"])
     spec.pop("ephemeralContainers", None)
     if wanted.share_processes is not None:

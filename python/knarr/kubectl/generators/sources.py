@@ -53,7 +53,7 @@ def files(given: Iterable[str]) -> Iterator[Entry]:
 
 
 def variables(given: Iterable[str], kind: str) -> Iterator[Entry]:
-    """kind: of the object, for the message about a folder."""
+    """Read env files. kind: of the object, for the message about a folder."""
     for name in given:
         path = Path(name)
         _check_exists(path, name)

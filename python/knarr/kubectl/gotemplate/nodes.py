@@ -39,7 +39,7 @@ class State:
         del self.variables[size:]
 
     def store(self, name: str, value: Any, *, assigns: bool) -> None:
-        """assigns: the variable exists already."""
+        """Set a variable. assigns: the variable exists already."""
         if assigns:
             at = max(at for at, (known, _) in enumerate(self.variables) if known == name)
             self.variables[at] = (name, value)
@@ -132,7 +132,7 @@ class Call(Operand):
         return self.call(state, dot, [])
 
     def call(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
-        """piped: the value of the command before, as the last argument."""
+        """Evaluate the call. piped: the value of the command before, as the last argument."""
         if isinstance(self.function, Operand):
             if self.arguments or piped:
                 raise self.fail(f"can't give argument to non-function {self.function.text}")

@@ -14,7 +14,8 @@ from knarr.kubectl.session import Object, Session
 
 
 def columns(session: Session, output: str) -> Printer:
-    """output: the whole argument of -o. The result prints an object, or a List. Raises CommandError."""
+    """Build the printer. output: the whole argument of -o. The result prints an object, or a List. Raises
+    CommandError."""
     name, _, argument = output.partition("=")
     argument = argument or session.flags.template
     if not argument:

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 
 
 def align(text: str, minimum: int = 0, padding: int = 2) -> str:
-    """minimum: the least width of a cell, padding included."""
+    """Align the columns. minimum: the least width of a cell, padding included."""
     lines = [line.split("\t") for line in text.split("\n")]
     for column in range(max(map(len, lines)) - 1):
         start = 0

@@ -19,8 +19,8 @@ Template = Callable[[Object], str]
 
 
 def compile_(session: Session, name: str, argument: str) -> Template:
-    """name: the format, such as `jsonpath`. argument: the template, or the name of its file. The result turns an object
-    into text. Raises CommandError."""
+    """Compile a template. name: the format, such as `jsonpath`. argument: the template, or the name of its file. The
+    result turns an object into text. Raises CommandError."""
     if not argument:
         raise CommandError("template format specified but no template given")
     if name in _FROM_FILE:

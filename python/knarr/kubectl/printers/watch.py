@@ -70,7 +70,7 @@ def _current(session: Session, target: Place, accept: str) -> Iterator[Object]:
 
 
 def _changes(session: Session, target: Place, last: Object, accept: str) -> Iterator[tuple[str, Object]]:
-    """last: the list that the changes follow."""
+    """Watch for changes. last: the list that the changes follow."""
     query = selectors(session.flags) | {"resourceVersion": last["metadata"]["resourceVersion"]}
     if target.name:
         query = {"resourceVersion": "0", "fieldSelector": f"metadata.name={target.name}"}

@@ -62,7 +62,7 @@ def _matches(patterns: Patterns, text: str) -> bool:
 
 
 class Server:
-    """api_prefix, static_prefix: begin and end with a slash. filter: None accepts everything."""
+    """The proxy server. api_prefix, static_prefix: begin and end with a slash. filter: None accepts everything."""
 
     def __init__(
         self,

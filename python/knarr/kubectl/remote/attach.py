@@ -16,8 +16,8 @@ _ENDED = ("Succeeded", "Failed")
 
 
 def run_attached(session: Session, pod: Object, propagation: str, *, with_service: bool) -> None:
-    """pod: that was just created. with_service: a service of the same name was created, too. Raises Exit with the code
-    of the container if it fails, CommandError, ApiError."""
+    """Attach to a new pod. pod: that was just created. with_service: a service of the same name was created, too.
+    Raises Exit with the code of the container if it fails, CommandError, ApiError."""
     namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
     place = Place(session.kind("pods"), namespace, name)
     try:

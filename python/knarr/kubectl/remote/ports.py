@@ -24,7 +24,8 @@ class Port(NamedTuple):
 
 
 def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[Port]:
-    """item: what the user has named. If it is a Service, the words mean its ports. Raises CommandError, InputError."""
+    """Parse port arguments. item: what the user has named. If it is a Service, the words mean its ports. Raises
+    CommandError, InputError."""
     service = item if item["kind"] == "Service" else None
     return [_read(word, service, pod) for word in words]
 

@@ -62,7 +62,7 @@ def split(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
 
 
 def check(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
-    """file: the example in messages. Raises CommandError."""
+    """Validate the arguments. file: the example in messages. Raises CommandError."""
     if flags.list and flags.output:
         raise CommandError("--list and --output may not be specified together")
     for other in ("selector", "field-selector"):

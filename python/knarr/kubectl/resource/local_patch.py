@@ -11,7 +11,7 @@ from knarr.values import apply_patch
 
 
 def patch_locally(item: Object, patch: Any, how: str) -> Object:
-    """how: json, merge or strategic. Raises CommandError."""
+    """Apply a patch. how: json, merge or strategic. Raises CommandError."""
     try:
         result: Object = apply_patch(item, patch, how)
     except ProtobufError:  # the core does not know the kind

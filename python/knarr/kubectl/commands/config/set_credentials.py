@@ -104,7 +104,7 @@ def _exec(user: Object, flags: Flags) -> Object:
 
 
 def _apply_pairs(known: Mapping[str, str], given: Sequence[str], flag: str) -> dict[str, str]:
-    """given: `name=value` to set, `name-` to remove."""
+    """Update a mapping. given: `name=value` to set, `name-` to remove."""
     values = dict(known)
     wrong = [pair for pair in given if pair.find("=") < 1 and (not pair.endswith("-") or pair == "-")]
     if wrong:
