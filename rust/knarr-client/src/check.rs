@@ -12,14 +12,14 @@ pub fn check(types: &TypeTable, value: &Value) -> Option<String> {
     let kind = value.str_at(&["kind"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
     let id = types.kind(group, version, kind)?;
-    structure(types, id, value, "").map(|why| {
+    check_struct(types, id, value, "").map(|why| {
         let name = value.str_at(&["metadata", "name"]);
         format!("{kind}{}{name}: {why}", if name.is_empty() { "" } else { " " })
     })
 }
 
-fn structure(types: &TypeTable, id: TypeId, value: &Value, path: &str) -> Option<String> {
-    let Some(map) = value.as_map() else { return wrong(path, "an object", value) };
+fn check_struct(types: &TypeTable, id: TypeId, value: &Value, path: &str) -> Option<String> {
+    let Some(map) = value.as_map() else { return type_mismatch(path, "an object", value) };
     let known = types.get(id);
     map.iter().find_map(|(key, value)| {
         let path = if path.is_empty() { key.to_string() } else { format!("{path}.{key}") };
@@ -28,15 +28,15 @@ fn structure(types: &TypeTable, id: TypeId, value: &Value, path: &str) -> Option
             let hint = near.map_or_else(String::new, |near| format!("; did you mean {near:?}?"));
             return Some(format!("there is no field {path}{hint}"));
         };
-        shaped(types, &field.shape, value, &path)
+        check_shape(types, &field.shape, value, &path)
     })
 }
 
-fn shaped(types: &TypeTable, shape: &Shape, value: &Value, path: &str) -> Option<String> {
+fn check_shape(types: &TypeTable, shape: &Shape, value: &Value, path: &str) -> Option<String> {
     if value.is_null() {
         return None;
     }
-    let unless = |good: bool, what: &str| if good { None } else { wrong(path, what, value) };
+    let unless = |good: bool, what: &str| if good { None } else { type_mismatch(path, what, value) };
     match shape {
         Shape::Str | Shape::Bytes | Shape::Time | Shape::MicroTime => unless(value.as_str().is_some(), "a string"),
         Shape::Int32 | Shape::Int64 => unless(matches!(value, Value::Int(_)), "an integer"),
@@ -48,20 +48,20 @@ fn shaped(types: &TypeTable, shape: &Shape, value: &Value, path: &str) -> Option
             Value::Str(text) => unless(Quantity::parse(text).is_ok(), "a quantity such as 500m or 2Gi"),
             _ => unless(false, "a quantity such as 500m or 2Gi"),
         },
-        Shape::Struct(id) => structure(types, *id, value, path),
+        Shape::Struct(id) => check_struct(types, *id, value, path),
         Shape::List(inner) => {
-            let Some(items) = value.as_list() else { return wrong(path, "a list", value) };
-            items.iter().enumerate().find_map(|(i, item)| shaped(types, inner, item, &format!("{path}[{i}]")))
+            let Some(items) = value.as_list() else { return type_mismatch(path, "a list", value) };
+            items.iter().enumerate().find_map(|(i, item)| check_shape(types, inner, item, &format!("{path}[{i}]")))
         }
         Shape::Map(inner) => {
-            let Some(map) = value.as_map() else { return wrong(path, "an object", value) };
-            map.iter().find_map(|(key, item)| shaped(types, inner, item, &format!("{path}[{key:?}]")))
+            let Some(map) = value.as_map() else { return type_mismatch(path, "an object", value) };
+            map.iter().find_map(|(key, item)| check_shape(types, inner, item, &format!("{path}[{key:?}]")))
         }
         Shape::Fields | Shape::Raw | Shape::Any | Shape::OrBool(_) | Shape::OrList(_) | Shape::OrStrings(_) => None,
     }
 }
 
-fn wrong(path: &str, what: &str, value: &Value) -> Option<String> {
+fn type_mismatch(path: &str, what: &str, value: &Value) -> Option<String> {
     let (found, hint) = match value {
         Value::Null => ("null".to_owned(), String::new()),
         Value::Bool(b) => (b.to_string(), format!(": write \"{b}\" in quotes")),

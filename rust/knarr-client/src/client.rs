@@ -54,7 +54,7 @@ pub struct Answer {
     pub body: Bytes,
 }
 
-/// See the module. Cloning is cheap.
+/// Sends requests to API servers. Cloning is cheap.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,

@@ -22,17 +22,17 @@ const FILE_AGE_MAX: Duration = Duration::from_secs(60);
 const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Default)]
-struct Current {
+struct CachedHeader {
     header: Option<HeaderValue>,
     /// When it must be read again; None: never.
     due: Option<Instant>,
 }
 
-/// See the module.
+/// Provides and renews a client's credentials.
 pub struct Credentials {
     login: Mutex<Login>,
     shown: Arc<Shown>,
-    current: Mutex<Current>,
+    current: Mutex<CachedHeader>,
     /// Held while a plugin runs, so that concurrent requests start it only once.
     renewing: tokio::sync::Mutex<()>,
 }
@@ -41,11 +41,11 @@ impl Credentials {
     pub fn new(login: Login, shown: Arc<Shown>) -> Result<Self, Error> {
         let header = match &login {
             Login::Token(token) => Some(bearer(token)?),
-            Login::Basic(pair) => Some(secret(format!("Basic {}", STANDARD.encode(pair)))?),
+            Login::Basic(pair) => Some(sensitive_header(format!("Basic {}", STANDARD.encode(pair)))?),
             Login::None | Login::File(_) | Login::Exec(_) | Login::Certificate { .. } => None,
         };
         let renewed = matches!(login, Login::File(_) | Login::Exec(_) | Login::Certificate { .. });
-        let current = Current { header, due: renewed.then(Instant::now) };
+        let current = CachedHeader { header, due: renewed.then(Instant::now) };
         Ok(Self {
             login: Mutex::new(login),
             shown,
@@ -58,17 +58,17 @@ impl Credentials {
     pub fn set_token(&self, token: &str) -> Result<(), Error> {
         let header = Some(bearer(token)?);
         *self.login.lock() = Login::Token(token.to_owned());
-        *self.current.lock() = Current { header, due: None };
+        *self.current.lock() = CachedHeader { header, due: None };
         Ok(())
     }
 
     /// The header for the next request, and whether the client certificate has changed.
     pub async fn header(&self) -> Result<(Option<HeaderValue>, bool), Error> {
-        if let Some(header) = self.fresh() {
+        if let Some(header) = self.unexpired_header() {
             return Ok((header, false));
         }
         let _alone = self.renewing.lock().await;
-        if let Some(header) = self.fresh() {
+        if let Some(header) = self.unexpired_header() {
             return Ok((header, false));
         }
         let login = self.login.lock().clone();
@@ -76,15 +76,15 @@ impl Credentials {
             Login::File(path) => {
                 let text = std::fs::read_to_string(&path)
                     .map_err(|error| Error::Credentials(format!("the token file {path} cannot be read: {error}")))?;
-                (Current { header: Some(bearer(text.trim())?), due: Some(Instant::now() + FILE_AGE_MAX) }, false)
+                (CachedHeader { header: Some(bearer(text.trim())?), due: Some(Instant::now() + FILE_AGE_MAX) }, false)
             }
             Login::Certificate { certificate, key } => {
                 let changed = self.certificate(&certificate, &key)?;
-                (Current { header: None, due: Some(Instant::now() + FILE_AGE_MAX) }, changed)
+                (CachedHeader { header: None, due: Some(Instant::now() + FILE_AGE_MAX) }, changed)
             }
             Login::Exec(exec) => {
                 let shown = self.shown.clone();
-                let work = tokio::task::spawn_blocking(move || ask(&exec, &shown));
+                let work = tokio::task::spawn_blocking(move || run_plugin(&exec, &shown));
                 work.await.map_err(|error| Error::Credentials(error.to_string()))??
             }
             Login::None | Login::Token(_) | Login::Basic(_) => return Ok((self.current.lock().header.clone(), false)),
@@ -115,13 +115,13 @@ impl Credentials {
         true
     }
 
-    fn fresh(&self) -> Option<Option<HeaderValue>> {
+    fn unexpired_header(&self) -> Option<Option<HeaderValue>> {
         let current = self.current.lock();
         current.due.is_none_or(|due| due > Instant::now()).then(|| current.header.clone())
     }
 }
 
-fn secret(text: String) -> Result<HeaderValue, Error> {
+fn sensitive_header(text: String) -> Result<HeaderValue, Error> {
     let mut value = HeaderValue::from_str(&text).map_err(|_| {
         Error::Credentials("the token contains characters that are not allowed in an HTTP header".to_owned())
     })?;
@@ -130,11 +130,11 @@ fn secret(text: String) -> Result<HeaderValue, Error> {
 }
 
 fn bearer(token: &str) -> Result<HeaderValue, Error> {
-    secret(format!("Bearer {token}"))
+    sensitive_header(format!("Bearer {token}"))
 }
 
 /// Runs a plugin and reads its ExecCredential.
-fn ask(exec: &Exec, shown: &Shown) -> Result<(Current, bool), Error> {
+fn run_plugin(exec: &Exec, shown: &Shown) -> Result<(CachedHeader, bool), Error> {
     let fail = |why: String| {
         let hint = if exec.install_hint.is_empty() { String::new() } else { format!(": {}", exec.install_hint.trim()) };
         Error::Credentials(format!("the credential plugin {:?} {why}{hint}", exec.command))
@@ -169,5 +169,5 @@ fn ask(exec: &Exec, shown: &Shown) -> Result<(Current, bool), Error> {
         let left = Duration::from_secs(u64::try_from(at.seconds).unwrap_or(0).saturating_sub(now));
         Instant::now() + left.saturating_sub(EXPIRY_MARGIN)
     });
-    Ok((Current { header, due }, certificate))
+    Ok((CachedHeader { header, due }, certificate))
 }

@@ -223,7 +223,7 @@ fn explain(error: &std::io::Error) -> String {
     }
 }
 
-fn odd(why: impl Into<String>) -> std::io::Error {
+fn proxy_error(why: impl Into<String>) -> std::io::Error {
     std::io::Error::other(why.into())
 }
 
@@ -243,26 +243,26 @@ async fn tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> std::
     let mut answer = Vec::new();
     while !answer.ends_with(b"\r\n\r\n") {
         if answer.len() > PROXY_ANSWER_BYTES_MAX {
-            return Err(odd("its response to CONNECT is too long"));
+            return Err(proxy_error("its response to CONNECT is too long"));
         }
         answer.push(stream.read_u8().await?); // read byte by byte, because the following bytes belong to TLS
     }
     let first = String::from_utf8_lossy(&answer);
     let first = first.lines().next().unwrap_or_default();
     if first.split(' ').nth(1) != Some("200") {
-        return Err(odd(format!("it responded with {first:?}")));
+        return Err(proxy_error(format!("it responded with {first:?}")));
     }
     Ok(())
 }
 
 /// SOCKS 5 without a password; the proxy resolves the name (RFC 1928).
 async fn socks(stream: &mut TcpStream, server: &Server) -> std::io::Result<()> {
-    let length = u8::try_from(server.host.len()).map_err(|_| odd("the host's name is too long for SOCKS"))?;
+    let length = u8::try_from(server.host.len()).map_err(|_| proxy_error("the host's name is too long for SOCKS"))?;
     stream.write_all(&[5, 1, 0]).await?;
     let mut chosen = [0; 2];
     stream.read_exact(&mut chosen).await?;
     if chosen != [5, 0] {
-        return Err(odd("it requires a password, or is not a SOCKS 5 proxy"));
+        return Err(proxy_error("it requires a password, or is not a SOCKS 5 proxy"));
     }
     let mut ask = vec![5, 1, 0, 3, length];
     ask.extend_from_slice(server.host.as_bytes());
@@ -271,7 +271,7 @@ async fn socks(stream: &mut TcpStream, server: &Server) -> std::io::Result<()> {
     let mut answer = [0; 4];
     stream.read_exact(&mut answer).await?;
     if answer[1] != 0 {
-        return Err(odd(format!("it could not connect (SOCKS reply {})", answer[1])));
+        return Err(proxy_error(format!("it could not connect (SOCKS reply {})", answer[1])));
     }
     let bound = match answer[3] {
         1 => 4,

@@ -23,7 +23,7 @@ pub(crate) fn record(method: &Method, server: &Server, status: Option<StatusCode
     DURATIONS.with([method.as_str(), host], |histogram| histogram.observe(took.as_secs_f64()));
 }
 
-/// Appends them in Prometheus' text format.
+/// Appends the clients' metrics in Prometheus' text format.
 pub fn write_metrics(out: &mut String) {
     let name = "rest_client_requests_total";
     head(out, name, "counter", "Requests to API servers, by HTTP code.");

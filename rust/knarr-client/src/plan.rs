@@ -16,7 +16,7 @@ use knarr_view::scan::{Cursor, text_of};
 use crate::{Answer, Call, Client, Error};
 
 /// Maximum number of concurrent requests within a group.
-const TOGETHER_MAX: usize = 50;
+const CONCURRENT_MAX: usize = 50;
 
 /// One request of a plan.
 #[derive(Clone, Debug)]
@@ -31,7 +31,7 @@ pub struct Step {
     pub absent: Option<Box<str>>,
 }
 
-/// What came of a step.
+/// The result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Done {
     /// The written object. Revision 0: it has none (a Status, a Binding).
@@ -61,8 +61,8 @@ impl Client {
         for group in order.chunk_by(|&a, &b| steps[a].group == steps[b].group) {
             let (mut waiting, mut sent, mut failed) = (group.iter(), FuturesUnordered::new(), false);
             loop {
-                for &at in waiting.by_ref().take(TOGETHER_MAX - sent.len()) {
-                    sent.push(self.numbered(at, &steps[at]));
+                for &at in waiting.by_ref().take(CONCURRENT_MAX - sent.len()) {
+                    sent.push(self.indexed_step(at, &steps[at]));
                 }
                 let Some((at, outcome)) = sent.next().await else { break };
                 failed |= outcome.is_failure();
@@ -75,7 +75,7 @@ impl Client {
         done
     }
 
-    async fn numbered(&self, at: usize, step: &Step) -> (usize, Done) {
+    async fn indexed_step(&self, at: usize, step: &Step) -> (usize, Done) {
         (at, self.step(step).await)
     }
 
@@ -83,16 +83,18 @@ impl Client {
         match self.request(&step.call).await {
             Err(error) => Done::Failed(error),
             Ok(answer) if answer.code >= 400 => {
-                if moot(step, &answer) {
+                if is_tolerated(step, &answer) {
                     Done::Nothing
                 } else {
                     Done::Refused(answer)
                 }
             }
             Ok(answer) => {
-                let written = written(&answer.body);
+                let written = parse_written(&answer.body);
                 match (&step.absent, &written) {
-                    (Some(wanted), Done::Written { uid, .. }) if uid == wanted => Done::Refused(still_there(step)),
+                    (Some(wanted), Done::Written { uid, .. }) if uid == wanted => {
+                        Done::Refused(still_exists_conflict(step))
+                    }
                     (Some(_), _) => Done::Nothing,
                     (None, _) => written,
                 }
@@ -102,7 +104,7 @@ impl Client {
 }
 
 /// Whether an error counts as success.
-fn moot(step: &Step, answer: &Answer) -> bool {
+fn is_tolerated(step: &Step, answer: &Answer) -> bool {
     if answer.code == 404 && step.missing_ok {
         return true;
     }
@@ -113,14 +115,14 @@ fn moot(step: &Step, answer: &Answer) -> bool {
     ending || (step.exists_ok && status["reason"] == "AlreadyExists")
 }
 
-fn still_there(step: &Step) -> Answer {
+fn still_exists_conflict(step: &Step) -> Answer {
     let message = format!("{} is still there", step.call.path);
     let status = serde_json::json!({"kind": "Status", "code": 409, "reason": "Conflict", "message": message});
     Answer { code: 409, retry_after: None, body: Bytes::from(status.to_string()) }
 }
 
 /// Parses an object's metadata and skips the rest.
-fn written(body: &[u8]) -> Done {
+fn parse_written(body: &[u8]) -> Done {
     let (mut name, mut uid, mut revision) = (Box::from(""), Box::from(""), 0);
     let outcome = Cursor::new(body).members(|key, at| {
         if key != b"metadata" || at.peek() != b'{' {
@@ -150,9 +152,9 @@ mod tests {
     #[test]
     fn only_the_metadata_of_an_answer_is_read() {
         let body = br#"{"kind":"Pod","metadata":{"name":"a","labels":{"uid":"x"},"uid":"u","resourceVersion":"7"},"spec":{"name":"no"}}"#;
-        assert_eq!(written(body), Done::Written { name: "a".into(), uid: "u".into(), revision: 7 });
+        assert_eq!(parse_written(body), Done::Written { name: "a".into(), uid: "u".into(), revision: 7 });
         let status = br#"{"kind":"Status","metadata":{},"status":"Success"}"#;
-        assert_eq!(written(status), Done::Written { name: "".into(), uid: "".into(), revision: 0 });
-        assert!(written(b"<html>").is_failure());
+        assert_eq!(parse_written(status), Done::Written { name: "".into(), uid: "".into(), revision: 0 });
+        assert!(parse_written(b"<html>").is_failure());
     }
 }

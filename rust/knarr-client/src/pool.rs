@@ -14,7 +14,7 @@ use crate::dial::{Body, Dialer, Sender};
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
 const STREAMS_MAX: usize = 100;
 
-/// See the module.
+/// Opens and reuses the connections to a client's servers.
 pub struct Pool {
     pub dialer: Dialer,
     pub servers: Vec<Server>,
@@ -36,7 +36,7 @@ struct Many {
     server: usize,
 }
 
-/// A place on a connection, which is released when dropped.
+/// One stream's slot on an HTTP/2 connection, which is released when dropped.
 pub struct Place(Arc<AtomicUsize>);
 
 impl Drop for Place {
@@ -67,14 +67,14 @@ impl Pool {
 
     /// A connection with room for one more request. Errors: no server accepts one; nothing was sent.
     pub async fn lease(&self) -> Result<Lease, Error> {
-        if let Some(lease) = self.kept() {
+        if let Some(lease) = self.lease_existing() {
             return Ok(lease);
         }
         if self.singles.load(Ordering::Relaxed) {
             return self.open().await;
         }
         let _alone = self.opening.lock().await;
-        match self.kept() {
+        match self.lease_existing() {
             Some(lease) => Ok(lease),
             None => self.open().await,
         }
@@ -112,7 +112,7 @@ impl Pool {
         self.renew();
     }
 
-    fn kept(&self) -> Option<Lease> {
+    fn lease_existing(&self) -> Option<Lease> {
         let mut many = self.many.lock();
         many.retain(|each| !each.sender.is_closed());
         let free = many.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);

@@ -24,7 +24,7 @@ use crate::dial::Body;
 use crate::error::words;
 
 /// The timeout is long, because the server contacts the node before it responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// `v5.channel.k8s.io`: closes the channel whose number is in the next byte.
 const CLOSE: u8 = 255;
 
@@ -57,8 +57,8 @@ impl Socket {
             .header(SEC_WEBSOCKET_PROTOCOL, protocols)
             .body(Body::default())
             .map_err(|error| Error::Config(error.to_string()))?;
-        let late = |_| Error::Timeout(format!("GET {path}: no response within {} s", ANSWER_TIMEOUT.as_secs()));
-        let response = tokio::time::timeout(ANSWER_TIMEOUT, sender.send_request(request)).await.map_err(late)?;
+        let late = |_| Error::Timeout(format!("GET {path}: no response within {} s", RESPONSE_TIMEOUT.as_secs()));
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await.map_err(late)?;
         let response = response.map_err(|error| lost(&error))?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             let code = response.status().as_u16();

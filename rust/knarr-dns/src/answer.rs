@@ -33,7 +33,7 @@ pub enum Answer {
         /// The size of the largest response that the client accepts.
         bytes_max: u16,
     },
-    /// Not a name of ours.
+    /// The name is outside the cluster.
     Forward,
     /// Not a query.
     Drop,
@@ -42,7 +42,7 @@ pub enum Answer {
 /// Answer one query. zone: the cluster domain in lower case without the last dot ("cluster.local"). spin: a number that
 /// differs between queries; it rotates the addresses, so that clients that use the first one are spread.
 pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spin: u32) -> Answer {
-    let Ok(request) = Message::from_vec(query) else { return malformed(query) };
+    let Ok(request) = Message::from_vec(query) else { return format_error(query) };
     if request.metadata.message_type != MessageType::Query {
         return Answer::Drop;
     }
@@ -196,7 +196,7 @@ fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
 }
 
 /// FORMERR for a query with at least a valid header; no response to anything else.
-fn malformed(query: &[u8]) -> Answer {
+fn format_error(query: &[u8]) -> Answer {
     let [a, b, flags, ..] = query else { return Answer::Drop };
     if query.len() < 12 || flags & 0x80 != 0 {
         return Answer::Drop;

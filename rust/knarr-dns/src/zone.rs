@@ -23,7 +23,7 @@ use crate::index::{Endpoint, Index, Port, Service};
 
 /// Seconds that an answer may be kept. Short, because endpoints come and go.
 const TTL: u32 = 5;
-/// Aliases of aliases that are followed.
+/// The longest chain of aliases that is followed.
 const ALIASES_MAX: usize = 11;
 /// Pairs of an endpoint and a port that one query visits. A response has room for less than a tenth of them.
 const TARGETS_MAX: usize = 65_536;
@@ -51,19 +51,19 @@ pub(crate) struct Zone<'a> {
     pub domain: &'a str,
     /// Rotates the records of a name.
     pub spin: u32,
-    /// More than fit into the response. No further ones are made, however large a Service is.
+    /// A limit above what fits into a response, so that a large Service costs no more than that.
     pub records_max: usize,
 }
 
 impl Zone<'_> {
     /// The labels in front of the domain; None if the name is outside the zone.
-    fn within<'n>(&self, labels: &'n [&'n str]) -> Option<&'n [&'n str]> {
+    fn strip_domain<'n>(&self, labels: &'n [&'n str]) -> Option<&'n [&'n str]> {
         let (inner, domain) = labels.split_at(labels.len().checked_sub(self.domain.split('.').count())?);
         domain.iter().copied().eq(self.domain.split('.')).then_some(inner)
     }
 
     pub fn contains(&self, name: &Name) -> bool {
-        with_labels(name, |labels| self.within(labels).is_some())
+        with_labels(name, |labels| self.strip_domain(labels).is_some())
     }
 
     /// The names of an address, if `name` is a reverse name and the cluster has that address.
@@ -97,7 +97,7 @@ impl Zone<'_> {
     }
 
     fn look_up(&self, name: &Name, kind: RecordType) -> Option<Records> {
-        with_labels(name, |labels| match self.within(labels)? {
+        with_labels(name, |labels| match self.strip_domain(labels)? {
             [] if kind == RecordType::NS => self.name_server(name),
             [] => Some(records(name, kind, self.start_of_authority().map(|soa| soa.data))),
             ["svc" | "pod"] => Some(Records::default()),
@@ -109,7 +109,7 @@ impl Zone<'_> {
             }
             [rest @ .., service, namespace, "svc"] => match self.index.get(namespace, service)? {
                 Service::External { name: target } if rest.is_empty() => alias(name, kind, target),
-                found => self.of_targets(name, kind, (service, namespace), self.targets(found, rest, kind)?),
+                found => self.target_records(name, kind, (service, namespace), self.targets(found, rest, kind)?),
             },
             _ => None,
         })
@@ -125,7 +125,7 @@ impl Zone<'_> {
         Some(Records { additional, ..records(name, RecordType::NS, [RData::NS(NS(server))]) })
     }
 
-    fn of_targets<'s>(
+    fn target_records<'s>(
         &self,
         name: &Name,
         kind: RecordType,

@@ -22,7 +22,7 @@ impl Backlog {
         self.by_namespace.is_empty()
     }
 
-    /// A log that waits already keeps its place.
+    /// Queues the logs. One that is already queued keeps its position.
     pub fn add(&mut self, logs: Vec<(PathBuf, Arc<Source>)>) {
         for (path, source) in logs {
             if self.queued.insert(path.clone()) {

@@ -13,13 +13,13 @@ use std::ops::Range;
 use memchr::memchr_iter;
 use zstd::bulk::{Compressor, Decompressor};
 
+use crate::cursor::{Cursor, Position};
 use crate::line::{Line, Span, Stream};
-use crate::tail::{Cursor, Position};
 
 pub(crate) const MAGIC: &[u8; 4] = b"\xf7KLB";
 pub(crate) const HEADER_BYTES: usize = 102;
 pub(crate) const TRAILER_BYTES: usize = 4;
-/// No block that is written comes near it: a chunk, and a line of the greatest length for each stream.
+/// Valid blocks are far smaller: they hold one chunk, and at most one long line for each stream.
 const PART_BYTES_MAX: u32 = 16 << 20;
 /// A million lines a second take nine years to reach it. A higher number is damage, and would make sums overflow.
 pub(crate) const LINE_NUMBER_MAX: u64 = 1 << 48;
@@ -83,7 +83,7 @@ impl Batch {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     pub first_line: u64,
-    /// Of this block and those before it in the segment.
+    /// The time span of this block and of those before it in the segment.
     pub segment_span: Span,
     pub cursor: Cursor,
 }
@@ -93,7 +93,7 @@ pub(crate) struct Header {
     pub place: Place,
     pub span: Span,
     pub lines: u32,
-    /// Of the texts before compression.
+    /// The size of the texts before compression.
     pub raw_bytes: u32,
     text_bytes: u32,
     time_bytes: u32,
@@ -172,7 +172,7 @@ impl Encoder {
         Compressor::new(ZSTD_LEVEL).map(Encoder)
     }
 
-    /// The bytes of the block.
+    /// Compresses a batch into a block.
     pub fn encode(&mut self, batch: &Batch, place: Place) -> io::Result<Vec<u8>> {
         let mut times = batch.flags.clone();
         let mut before = 0;
@@ -228,7 +228,7 @@ impl Decoder {
         (batch.texts.last() == Some(&b'\n')).then_some(())
     }
 
-    /// The second half.
+    /// The second half of `decode`, which adds the times.
     pub fn times(&mut self, header: &Header, payload: &[u8], batch: &mut Batch) -> Option<()> {
         const BYTES_PER_LINE_MAX: usize = 11;
         let lines = header.lines as usize;

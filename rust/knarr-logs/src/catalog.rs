@@ -10,7 +10,7 @@ use crate::segment::{Segment, SegmentId};
 
 /// Each is a file and an entry in memory. A node that starts a pod every 20 s for a week stays below it.
 pub(crate) const SEGMENTS_MAX: usize = 32_768;
-/// A full store frees this part of its limit more than it must, so that it need not choose again after each write.
+/// A full store frees an extra 1/256 of its limit, so that retention does not run after each write.
 const SLACK_PARTS: u64 = 256;
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(crate) struct Catalog {
 }
 
 impl Catalog {
-    /// By log, and in the order of their lines.
+    /// All segments, sorted by log and then by line number.
     pub fn segments(&self) -> impl ExactSizeIterator<Item = &Segment> {
         self.segments.values()
     }
@@ -39,8 +39,8 @@ impl Catalog {
         self.disk_bytes -= self.segments.remove(&id).map_or(0, |old| old.disk_bytes());
     }
 
-    /// The segments to remove so that the rest has at most `max_bytes`, and are at most `max_segments`. The namespace
-    /// that has most loses first. Of its bytes, it loses the oldest of its largest pod; of its segments, the oldest.
+    /// Chooses the segments to remove to get within both limits, starting with the largest namespace. To free bytes, it
+    /// takes the oldest segment of that namespace's largest pod. To lower the count, it takes the namespace's oldest.
     pub fn excess(&self, max_bytes: u64, max_segments: usize) -> Vec<Segment> {
         let beyond = |used: u64, limit: u64| if used > limit { used - limit + limit / SLACK_PARTS } else { 0 };
         let too_many = beyond(self.segments.len() as u64, max_segments as u64) as usize;
@@ -69,7 +69,7 @@ impl Catalog {
     }
 }
 
-/// The order in which the segments go if the group that has most left always loses its first one.
+/// Orders segments for removal: each step takes the first segment of the group that is then the largest.
 fn largest_group_first<'a, Key: Eq + Hash>(
     segments: Vec<&'a Segment>,
     group: impl Fn(&'a Source) -> Key,

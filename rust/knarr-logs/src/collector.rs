@@ -10,13 +10,14 @@ use parking_lot::Mutex;
 
 use crate::block::{Batch, Encoder};
 use crate::catalog::{Catalog, SEGMENTS_MAX};
+use crate::cursor::Cursor;
 use crate::files::{generations, if_found};
 use crate::labels::Interner;
 use crate::line::{Source, Span, now};
 use crate::losses::{Losses, Reason};
 use crate::record::Format;
 use crate::segment::{Loaded, Preamble, Segment, SegmentId};
-use crate::tail::{Chance, Cursor, Phase, Tail};
+use crate::tail::{Chance, Phase, Tail};
 use crate::writer::Writer;
 
 /// A segment is at most this part of the store, so that retention removes little at a time.
@@ -28,7 +29,7 @@ const SEGMENTS_PER_AGE: i64 = 8;
 const EIO: i32 = 5;
 
 /// A log whose files exist.
-struct Followed {
+struct TrackedLog {
     tail: Tail,
     phase: Phase,
     source: Arc<Source>,
@@ -38,7 +39,7 @@ struct Followed {
 }
 
 pub(crate) struct Collector {
-    followed: BTreeMap<PathBuf, Followed>,
+    followed: BTreeMap<PathBuf, TrackedLog>,
     output: Output,
     buffer: Vec<u8>,
     batch: Batch,
@@ -117,7 +118,7 @@ impl Collector {
                 let (path, source, format) = (preamble.path.clone(), preamble.source.clone(), preamble.format);
                 let (tail, writer) = (Tail::new(&path, format, preamble.cursor), Writer::new(*preamble, segment));
                 self.followed
-                    .insert(path, Followed { tail, phase: Phase::Running, source, format, writer: Some(writer) });
+                    .insert(path, TrackedLog { tail, phase: Phase::Running, source, format, writer: Some(writer) });
             }
         }
         if damaged {
@@ -131,7 +132,7 @@ impl Collector {
         let source = Arc::new(Source { node: self.output.node.clone(), ..source.truncated() });
         let followed = self.followed.entry(path.to_owned()).or_insert_with(|| {
             let tail = Tail::new(path, format, Cursor::default());
-            Followed { tail, phase, source: source.clone(), format, writer: None }
+            TrackedLog { tail, phase, source: source.clone(), format, writer: None }
         });
         (followed.source, followed.phase) = (source, phase);
         self.output.writer(path, followed).map(drop)
@@ -149,7 +150,7 @@ impl Collector {
         paths.take_while(|path| path.starts_with(prefix)).cloned().collect()
     }
 
-    /// Ends a log's turn.
+    /// Moves a log's long unfinished lines to disk, at the end of its turn.
     pub fn spill(&mut self, path: &Path) {
         if let Some(log) = self.followed.get_mut(path) {
             log.tail.spill(&self.output.directory);
@@ -270,7 +271,7 @@ impl Collector {
 }
 
 impl Output {
-    fn writer<'a>(&mut self, path: &Path, log: &'a mut Followed) -> io::Result<&'a mut Writer> {
+    fn writer<'a>(&mut self, path: &Path, log: &'a mut TrackedLog) -> io::Result<&'a mut Writer> {
         let writer = match log.writer.take() {
             Some(writer) => writer,
             None => {
@@ -286,7 +287,7 @@ impl Output {
         Ok(log.writer.insert(writer))
     }
 
-    fn write(&mut self, path: &Path, log: &mut Followed, batch: &Batch) -> io::Result<()> {
+    fn write(&mut self, path: &Path, log: &mut TrackedLog, batch: &Batch) -> io::Result<()> {
         let (source, cursor) = (log.source.clone(), log.tail.cursor());
         let writer = self.writer(path, log)?;
         let segment = &writer.segment;

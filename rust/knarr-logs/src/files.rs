@@ -15,7 +15,7 @@ use memchr::memchr;
 
 use crate::line::nanos;
 
-/// So much of the first record identifies a file, if it includes the time.
+/// The length of the prefix that identifies a file. It includes the first record's time.
 const ID_BYTES: usize = 128;
 /// 16 KiB of text, with every byte escaped.
 const DOCKER_RECORD_BYTES_MAX: usize = 128 << 10;
@@ -88,7 +88,7 @@ pub(crate) fn generations(path: &Path) -> io::Result<Vec<LogFile>> {
     Ok(files)
 }
 
-/// What follows the name and a dot in the names of its neighbours, sorted.
+/// The sorted suffixes of the files named `PATH.SUFFIX`.
 fn suffixes(path: &Path) -> io::Result<Vec<String>> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else { return Ok(Vec::new()) };
     let prefix = format!("{}.", name.to_string_lossy());

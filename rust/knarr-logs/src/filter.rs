@@ -64,7 +64,7 @@ pub(crate) struct Scan {
     /// The index and the offset of the next line.
     index: usize,
     start: usize,
-    /// Its end, once it is known.
+    /// The end of that line, once it is known.
     end: Option<usize>,
     line: LineMatch,
     /// The pattern has matched across lines. It could then read the same text again for each line.
@@ -84,8 +84,8 @@ impl Filter {
         Ok(Filter { grep, conditions, since: query.since, until: query.until, sources: Some((query, selector)) })
     }
 
-    /// A source that lacks its details is selected if it may be with them. A large selector makes this slow, so call
-    /// it without a lock.
+    /// Whether the source matches. Without its details, it counts as a match if it could be one. A large selector makes
+    /// this slow, so call it without a lock.
     pub(crate) fn selects(&self, source: &Source) -> bool {
         let has_details = |(query, selector): &(Query, LabelSelector)| {
             (query.workload.is_empty() || source.owners.contains(&query.workload)) && selector.matches(&source.labels)

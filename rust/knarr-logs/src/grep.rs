@@ -13,7 +13,7 @@ use regex_automata::meta::Regex;
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::{start, syntax};
 
-/// Of a compiled pattern.
+/// The memory limit of a compiled pattern.
 const REGEX_BYTES_MAX: usize = 2 << 20;
 /// Bytes times states: about 30 ms at worst, and usually far below 1 ms.
 const STEP_COST: usize = 4 << 20;
@@ -25,7 +25,7 @@ pub(crate) struct Grep {
     dfa: DFA,
     /// The most text for one step.
     pub step_bytes: usize,
-    /// It means the same in a text of many lines.
+    /// Whether the pattern can run over many lines at once with the same result.
     pub fits_blocks: bool,
 }
 

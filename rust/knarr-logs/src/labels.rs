@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Of the labels of a line, in JSON. Those with later keys are left out.
+/// The size limit of a line's labels, as JSON. Labels with later keys are left out.
 const LABELS_BYTES_MAX: usize = 64 << 10;
 /// Four quotes, a colon and a comma.
 const JSON_BYTES_PER_LABEL: usize = 6;
 
 /// Sorted by key. A clone is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Labels(Arc<Packed>);
+pub struct Labels(Arc<LabelData>);
 
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
-struct Packed {
+struct LabelData {
     text: Box<str>,
     /// Where each key begins, where its value begins, and where that ends.
     offsets: Box<[[u32; 3]]>,
@@ -34,7 +34,7 @@ impl Labels {
         self.0.offsets.iter().map(|offsets| self.entry(offsets))
     }
 
-    /// Those that are stored with a line.
+    /// The labels that fit into [`LABELS_BYTES_MAX`].
     pub fn truncated(&self) -> Labels {
         if self.0.text.len() + self.len() * JSON_BYTES_PER_LABEL <= LABELS_BYTES_MAX {
             return self.clone();
@@ -73,7 +73,7 @@ impl<Text: AsRef<str> + Ord> FromIterator<(Text, Text)> for Labels {
         };
         let sorted = BTreeMap::from_iter(labels);
         let offsets = sorted.iter().map(|(key, value)| ["", key.as_ref(), value.as_ref()].map(&mut append)).collect();
-        Labels(Arc::new(Packed { text: text.into(), offsets }))
+        Labels(Arc::new(LabelData { text: text.into(), offsets }))
     }
 }
 
@@ -93,7 +93,7 @@ impl<'de> Deserialize<'de> for Labels {
 #[derive(Default)]
 pub(crate) struct Interner {
     known: HashSet<Labels>,
-    /// So many were in use when the others were last removed.
+    /// The number of entries after the last removal of unused ones.
     used: usize,
 }
 

@@ -14,6 +14,7 @@ mod backlog;
 mod block;
 mod catalog;
 mod collector;
+mod cursor;
 pub mod export;
 mod files;
 mod filter;

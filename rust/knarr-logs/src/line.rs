@@ -10,7 +10,7 @@ use crate::labels::Labels;
 /// A longer line is cut here. This bounds the memory for joining partial lines, and the size of a block.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
-/// Of an image or an owner. The API accepts longer ones, but no image or object has such a name.
+/// The length limit of an image's or owner's name. The API accepts longer ones, but they cannot exist.
 const NAME_BYTES_MAX: usize = 1024;
 /// A summary keeps image, owners and labels if they have at most this much together.
 const DETAILS_BYTES_MAX: usize = 1024;
@@ -70,7 +70,7 @@ impl Source {
         self.owners.last().map_or("", String::as_str)
     }
 
-    /// What is stored with a line.
+    /// Cuts names and labels to the sizes that are stored.
     pub(crate) fn truncated(mut self) -> Source {
         for name in self.owners.iter_mut().chain([&mut self.image]) {
             name.truncate(name.floor_char_boundary(NAME_BYTES_MAX));
@@ -79,7 +79,7 @@ impl Source {
         Source { labels: self.labels.truncated(), ..self }
     }
 
-    /// What stays in memory for each segment and loss.
+    /// The source without large details. This form stays in memory for each segment and loss.
     pub(crate) fn summary(self: &Arc<Source>) -> Arc<Source> {
         let names: usize = self.owners.iter().chain([&self.image]).map(String::len).sum();
         if names + self.labels.memory_bytes() <= DETAILS_BYTES_MAX {

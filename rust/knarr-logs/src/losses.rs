@@ -33,7 +33,7 @@ pub enum Reason {
 /// Lines that are missing from a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
-    /// None if a damaged segment does not tell.
+    /// None if the segment is too damaged to identify its source.
     pub source: Option<Arc<Source>>,
     pub reason: Reason,
     /// 0 if the number is not known.

@@ -20,14 +20,14 @@ use crate::store::Store;
 
 /// After this long, a search begins no other step, so that searches take turns.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_millis(30);
-/// The same for a receiver's batch, which is usually full long before.
+/// The time limit for reading a receiver's batch, which is usually full long before.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// The logs of a round share this much for their next lines. A block with more than its share is scanned again.
 const HELD_BYTES_MAX: usize = 8 << 20;
 const SHARE_BYTES_MIN: usize = 8 << 10;
 
 pub trait Sink {
-    /// `number`: that of the line in its log.
+    /// Receives a line with its number in its log.
     fn line(&mut self, source: &Arc<Source>, number: u64, line: Line<'_>);
     fn notice(&mut self, notice: Notice);
     /// It takes no more lines in this call.
@@ -58,29 +58,29 @@ pub struct Reader {
 }
 
 struct Round {
-    parts: Vec<Part>,
-    /// The time of each part's next line, or a lower bound.
+    parts: Vec<LogReader>,
+    /// The time of each log's next line, or a lower bound.
     earliest: BinaryHeap<Reverse<(i64, usize)>>,
-    /// Parts that have an open segment.
+    /// The number of logs with an open segment.
     open: usize,
 }
 
-/// What a round has left of one log.
+/// Reads the remaining lines of one log in a round.
 #[derive(Default)]
-struct Part {
+struct LogReader {
     log: u64,
     segments: VecDeque<Segment>,
     next_line: u64,
     end_line: u64,
-    /// Of the first segment.
-    open: Option<Box<Open>>,
+    /// The first segment, once it is open.
+    open: Option<Box<OpenSegment>>,
     offset: u64,
 }
 
 /// A segment that is being read.
-struct Open {
+struct OpenSegment {
     blocks: Blocks,
-    /// With its details.
+    /// The source, including its details.
     source: Arc<Source>,
     next_block: Option<(u64, Header)>,
     /// If that block has been scanned before, the time of its first line that did not fit.
@@ -142,7 +142,7 @@ pub(crate) fn open(store: &Store, segment: &Segment, filter: &Filter) -> io::Res
 }
 
 impl Reader {
-    /// Every line after `positions`.
+    /// Creates a reader of all lines after `positions`.
     pub fn resume(store: Arc<Store>, positions: Positions) -> Reader {
         Reader { positions, expects_all: true, ..Reader::new(store, Filter::default()) }
     }
@@ -152,7 +152,7 @@ impl Reader {
         Reader { store, filter, positions, offsets, expects_all: false, round: None, scanner }
     }
 
-    /// Just after the lines that the sinks have got.
+    /// The positions after the last lines that were passed to a sink.
     pub fn positions(&self) -> Positions {
         self.positions.clone()
     }
@@ -172,7 +172,7 @@ impl Reader {
         {
             let part = &mut round.parts[index];
             round.open -= usize::from(part.open.is_some());
-            if let Some(number) = part.open.as_mut().and_then(|open| open.give_line(sink)) {
+            if let Some(number) = part.open.as_mut().and_then(|open| open.emit_line(sink)) {
                 self.positions.0.insert(part.log, number + 1);
             } else {
                 // A part whose scan pauses keeps its time, so it is the next one again.
@@ -189,7 +189,7 @@ impl Reader {
             } else {
                 self.positions.0.insert(part.log, part.end_line);
                 self.offsets.insert(part.log, part.offset);
-                *part = Part::default();
+                *part = LogReader::default();
             }
         }
         if round.earliest.is_empty() {
@@ -223,7 +223,7 @@ impl Reader {
     }
 
     fn plan(&mut self, sink: &mut dyn Sink) -> Round {
-        let mut parts: Vec<Part> = Vec::new();
+        let mut parts: Vec<LogReader> = Vec::new();
         let (mut positions, mut gaps) = (BTreeMap::new(), Vec::new());
         let catalog = self.store.catalog.lock();
         let mut segments = catalog.segments().filter(|segment| self.filter.selects_name(&segment.source)).peekable();
@@ -231,7 +231,7 @@ impl Reader {
             let log = first.id.log;
             let known = self.positions.0.get(&log).copied().or(self.expects_all.then_some(0));
             let (next_line, offset) = (known.unwrap_or(0), self.offsets.get(&log).copied().unwrap_or(0));
-            let mut part = Part { log, next_line, end_line: next_line, offset, ..Part::default() };
+            let mut part = LogReader { log, next_line, end_line: next_line, offset, ..LogReader::default() };
             while let Some(segment) = segments.next_if(|segment| segment.id.log == log) {
                 if segment.end_line > part.end_line {
                     if known.is_some() && segment.first_line > part.end_line {
@@ -239,7 +239,7 @@ impl Reader {
                             // The round that begins at the gap reports it. This one may end before.
                             continue;
                         }
-                        gaps.push(missing(segment, Reason::Retention, segment.first_line - part.end_line));
+                        gaps.push(loss_notice(segment, Reason::Retention, segment.first_line - part.end_line));
                     }
                     if segment.lines() > 0 && self.filter.overlaps(segment.span) {
                         part.segments.push_back(segment.clone());
@@ -264,9 +264,9 @@ impl Reader {
     }
 }
 
-impl Open {
+impl OpenSegment {
     /// Gives the first line that it holds to the sink, and returns its number.
-    fn give_line(&mut self, sink: &mut dyn Sink) -> Option<u64> {
+    fn emit_line(&mut self, sink: &mut dyn Sink) -> Option<u64> {
         let (number, (index, text)) = self.held.pop_front()?;
         sink.line(&self.source, number, self.batch.line(index, text));
         if self.held.is_empty() {
@@ -294,7 +294,7 @@ impl Open {
     }
 }
 
-impl Part {
+impl LogReader {
     /// Opens the first segment, or skips it.
     fn open_segment(&mut self, store: &Store, filter: &Filter, sink: &mut dyn Sink) {
         let segment = &self.segments[0];
@@ -306,13 +306,13 @@ impl Part {
                     blocks.offset = self.offset;
                 }
                 let (next_block, next_time, batch, held) = Default::default();
-                self.open = Some(Box::new(Open { blocks, source, next_block, next_time, batch, held }));
+                self.open = Some(Box::new(OpenSegment { blocks, source, next_block, next_time, batch, held }));
                 return;
             }
             Ok(None) => {}
             Err(error) => {
                 let reason = if error.kind() == io::ErrorKind::NotFound { Reason::Retention } else { Reason::Damaged };
-                sink.notice(missing(segment, reason, segment.end_line - self.next_line));
+                sink.notice(loss_notice(segment, reason, segment.end_line - self.next_line));
             }
         }
         self.segments.pop_front();
@@ -335,7 +335,7 @@ impl Part {
             Scanned::Hits(hits) => hits,
             Scanned::Paused => return,
             Scanned::Damaged => {
-                sink.notice(missing(segment, Reason::Damaged, lines.end - lines.start));
+                sink.notice(loss_notice(segment, Reason::Damaged, lines.end - lines.start));
                 Vec::new()
             }
         };
@@ -359,7 +359,7 @@ impl Part {
                 let reached =
                     block.map_or(segment.end_line, |(_, header)| header.place.first_line.min(segment.end_line));
                 if reached > self.next_line {
-                    sink.notice(missing(segment, Reason::Damaged, reached - self.next_line));
+                    sink.notice(loss_notice(segment, Reason::Damaged, reached - self.next_line));
                     self.next_line = reached;
                 }
                 let Some((_, header)) = block.filter(|_| self.next_line < segment.end_line) else { break };
@@ -376,6 +376,6 @@ impl Part {
     }
 }
 
-fn missing(segment: &Segment, reason: Reason, lines: u64) -> Notice {
+fn loss_notice(segment: &Segment, reason: Reason, lines: u64) -> Notice {
     Notice { source: Some(segment.source.clone()), reason, lines }
 }

@@ -51,25 +51,25 @@ impl Parser {
         if bytes.first() == Some(&b'{') {
             return self.docker(bytes);
         }
-        let (time, rest) = word(bytes);
-        let (stream, rest) = word(rest);
-        let (tags, text) = word(rest);
+        let (time, rest) = split_word(bytes);
+        let (stream, rest) = split_word(rest);
+        let (tags, text) = split_word(rest);
         let partial = *tags.first()? == b'P';
-        Some(Record { time: self.time(time)?, stream: stream_named(stream)?, partial, text: text.into() })
+        Some(Record { time: self.time(time)?, stream: parse_stream(stream)?, partial, text: text.into() })
     }
 
     fn docker(&mut self, bytes: &[u8]) -> Option<Record<'static>> {
         let record: DockerRecord<'_> = serde_json::from_slice(bytes).ok()?;
         let mut text = record.log.into_bytes();
         let partial = text.pop_if(|last| *last == b'\n').is_none();
-        let (time, stream) = (self.time(record.time.as_bytes())?, stream_named(record.stream.as_bytes())?);
+        let (time, stream) = (self.time(record.time.as_bytes())?, parse_stream(record.stream.as_bytes())?);
         memchr(b'\n', &text).is_none().then(|| Record { time, stream, partial, text: text.into() })
     }
 
-    /// A line of knarr or containerd. Without a time of its own, an indented line has that of the one before, as in a
-    /// traceback, and any other that of the file's last change.
+    /// Parses a line of knarr or containerd. If it has no time, an indented line gets the previous line's time, as in a
+    /// traceback. Any other line gets the file's modification time.
     pub fn plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
-        let first = word(bytes).0;
+        let first = split_word(bytes).0;
         let stamp = first.strip_prefix(b"time=\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(first);
         let time = self.time(stamp).unwrap_or(if first.is_empty() && before > 0 { before } else { modified });
         Record { time, stream: Stream::Stderr, partial: false, text: bytes.into() }
@@ -89,11 +89,11 @@ impl Parser {
     }
 }
 
-fn word(bytes: &[u8]) -> (&[u8], &[u8]) {
+fn split_word(bytes: &[u8]) -> (&[u8], &[u8]) {
     memchr(b' ', bytes).map_or((bytes, &[]), |at| (&bytes[..at], &bytes[at + 1..]))
 }
 
-fn stream_named(name: &[u8]) -> Option<Stream> {
+fn parse_stream(name: &[u8]) -> Option<Stream> {
     match name {
         b"stdout" => Some(Stream::Stdout),
         b"stderr" => Some(Stream::Stderr),

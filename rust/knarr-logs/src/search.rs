@@ -21,9 +21,9 @@ use crate::segment::{Blocks, Segment};
 use crate::store::Store;
 use crate::tail::Chance;
 
-/// A search for the last lines holds their times.
+/// The limit of `tail`. The search keeps the time of each of these lines in memory.
 pub const TAIL_LINES_MAX: u64 = 1_000_000;
-/// Of the result of one call of `read`, before its last line.
+/// One call of `read` stops adding lines at this size.
 const CHUNK_BYTES: usize = 256 << 10;
 /// Turns that a search gives the collector first. A log that is further behind is searched as far as it is stored.
 const CATCH_UP_TURNS: usize = 4;
@@ -39,12 +39,12 @@ pub struct Search {
 
 enum Stage {
     New,
-    /// Collecting the latest lines of these logs. The last one has had so many turns.
+    /// Collecting the latest lines of these logs. `turns` counts the turns of the last log.
     CatchUp {
         logs: Vec<(PathBuf, Arc<Source>)>,
         turns: usize,
     },
-    /// Looking for the time of the first of the last lines, in these segments, from the last one on.
+    /// Scanning the segments backwards for the time at which the tail begins.
     Tail {
         segments: Vec<Segment>,
         /// The last segment, and its blocks that are left.
@@ -196,9 +196,9 @@ pub(crate) struct Output {
     node: String,
     /// Lines until the limit.
     left: u64,
-    /// The filter's own, which a search for the last lines raises for a while.
+    /// The query's `since`. A tail raises the filter's copy temporarily.
     since: Option<i64>,
-    /// So many lines with this time come before the last lines.
+    /// The time at which the tail begins, and how many lines with that time to skip.
     skipped: (Option<i64>, usize),
     /// The fields of each source, by its address. The entry keeps that address in use.
     sources: HashMap<usize, (Arc<Source>, Vec<u8>)>,
@@ -232,13 +232,13 @@ impl Sink for Output {
         let _ = write!(out, "{{\"time\":\"{}.{nanos:09}Z\"", self.second.1);
         let known = self.sources.entry(Arc::as_ptr(source).addr());
         out.extend_from_slice(&known.or_insert_with(|| (source.clone(), fields(source))).1);
-        field("stream", line.stream.name(), out);
+        write_field("stream", line.stream.name(), out);
         out.extend(b",\"message\":");
         if let Ok(text) = str::from_utf8(line.text) {
             write_str(text, out);
         } else {
             write_str(&String::from_utf8_lossy(line.text), out);
-            field("messageBase64", &STANDARD.encode(line.text), out);
+            write_field("messageBase64", &STANDARD.encode(line.text), out);
         }
         out.extend_from_slice(if line.truncated { b",\"truncated\":true}\n" } else { b"}\n" });
     }
@@ -257,17 +257,17 @@ impl Sink for Output {
 
 fn fields(source: &Source) -> Vec<u8> {
     let mut out = Vec::new();
-    field("node", &source.node, &mut out);
-    field("component", &source.component, &mut out);
-    field("namespace", &source.namespace, &mut out);
-    field("pod", &source.pod, &mut out);
-    field("uid", &source.uid, &mut out);
-    field("container", &source.container, &mut out);
+    write_field("node", &source.node, &mut out);
+    write_field("component", &source.component, &mut out);
+    write_field("namespace", &source.namespace, &mut out);
+    write_field("pod", &source.pod, &mut out);
+    write_field("uid", &source.uid, &mut out);
+    write_field("container", &source.container, &mut out);
     if source.component.is_empty() {
         let _ = write!(out, ",\"attempt\":{}", source.attempt);
     }
-    field("image", &source.image, &mut out);
-    field("workload", source.workload(), &mut out);
+    write_field("image", &source.image, &mut out);
+    write_field("workload", source.workload(), &mut out);
     if !source.owners.is_empty() {
         let _ = write!(out, ",\"owners\":{}", serde_json::json!(source.owners));
     }
@@ -278,7 +278,7 @@ fn fields(source: &Source) -> Vec<u8> {
     out
 }
 
-fn field(name: &str, value: &str, out: &mut Vec<u8>) {
+fn write_field(name: &str, value: &str, out: &mut Vec<u8>) {
     if !value.is_empty() {
         out.extend_from_slice(b",\"");
         out.extend_from_slice(name.as_bytes());

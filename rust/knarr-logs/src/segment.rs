@@ -13,10 +13,10 @@ use memchr::memmem;
 use serde::{Deserialize, Serialize};
 
 use crate::block::{self, HEADER_BYTES, Header, TRAILER_BYTES};
+use crate::cursor::Cursor;
 use crate::files::{read_at, replace};
 use crate::line::{Source, Span};
 use crate::record::Format;
-use crate::tail::Cursor;
 
 const MAGIC: &[u8; 8] = b"KNARRLOG";
 const VERSION: u32 = 1;
@@ -25,7 +25,7 @@ const FIXED_BYTES: usize = 20;
 const PREAMBLE_BYTES_MAX: usize = 4 << 20;
 /// Bytes that are searched at a time for the next block after a damaged one.
 const SCAN_BYTES: usize = 64 << 10;
-/// A file system gives a file at least so much.
+/// The smallest amount of disk that a file takes.
 const PAGE_BYTES: u64 = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ impl SegmentId {
     }
 }
 
-/// A segment without blocks is enough to continue a log.
+/// A segment's header. It has all that is needed to continue the log, even without blocks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Preamble {
     pub source: Arc<Source>,
@@ -64,7 +64,7 @@ pub(crate) struct Preamble {
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub id: SegmentId,
-    /// Only its summary.
+    /// The summary of the source.
     pub source: Arc<Source>,
     pub first_line: u64,
     pub end_line: u64,
@@ -174,7 +174,7 @@ fn checksum(version: u32, preamble: &[u8]) -> u32 {
 /// The blocks of an open segment. The file stays the same when the segment is compacted or removed.
 pub(crate) struct Blocks {
     pub file: File,
-    /// Of the next block.
+    /// The offset of the next block.
     pub offset: u64,
     len: u64,
 }

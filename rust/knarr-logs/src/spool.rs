@@ -50,7 +50,7 @@ impl Spool {
 impl Drop for Spool {
     fn drop(&mut self) {
         if let Some(path) = &self.file {
-            // What stays is removed when the store is opened.
+            // A leftover file is removed when the store is next opened.
             let _ = fs::remove_file(path);
         }
     }

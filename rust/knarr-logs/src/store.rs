@@ -23,9 +23,9 @@ use crate::record::Format;
 use crate::tail::{Chance, Phase};
 
 /// How often the files are checked, with one stat(2) each. A search checks its own at once.
-const POLL: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often exited containers are checked, old segments removed and the losses saved.
-const MAINTENANCE: Duration = Duration::from_secs(10);
+const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(10);
 /// Chunks of one log before the next log has its turn.
 const STEPS_PER_TURN: usize = 8;
 
@@ -54,9 +54,9 @@ pub struct Store {
     /// Nanoseconds.
     pub(crate) max_age: i64,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
-    /// Of the segments that readers have open.
+    /// Shares the labels of the segments that readers have open.
     pub(crate) labels: Mutex<Interner>,
-    /// With the lock of the directory. None after `close`.
+    /// The collector and the directory's lock file. None after `close`.
     collector: Mutex<Option<(Collector, File)>>,
     problem: Mutex<String>,
     /// The thread ends when the sender is dropped.
@@ -89,7 +89,7 @@ impl Store {
         Ok(())
     }
 
-    /// Searches that have begun can go on.
+    /// Stops collecting. Running searches can continue.
     pub fn close(&self) -> io::Result<()> {
         if let Some((sender, thread)) = self.thread.lock().take() {
             drop(sender);
@@ -156,8 +156,8 @@ impl Store {
         let (mut wait, mut maintained) = (Duration::ZERO, None::<Instant>);
         let (mut backlog, mut polled) = (Backlog::default(), Instant::now());
         while stop.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-            let is_due = maintained.is_none_or(|at| at.elapsed() >= MAINTENANCE);
-            if is_due || backlog.is_empty() || polled.elapsed() >= POLL {
+            let is_due = maintained.is_none_or(|at| at.elapsed() >= MAINTENANCE_INTERVAL);
+            if is_due || backlog.is_empty() || polled.elapsed() >= POLL_INTERVAL {
                 backlog.add(self.logs(|_, phase| phase == Phase::Running || is_due));
                 polled = Instant::now();
             }
@@ -173,7 +173,7 @@ impl Store {
             if is_due || result.is_err() {
                 *self.problem.lock() = result.err().map(|error| error.to_string()).unwrap_or_default();
             }
-            wait = if backlog.is_empty() { POLL } else { Duration::ZERO };
+            wait = if backlog.is_empty() { POLL_INTERVAL } else { Duration::ZERO };
         }
     }
 

@@ -8,9 +8,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use memchr::{memchr, memchr_iter, memrchr};
-use serde::{Deserialize, Serialize};
 
 use crate::block::Batch;
+use crate::cursor::{Cursor, Position};
 use crate::files::{LogFile, generations, read_at};
 use crate::line::{LINE_BYTES_MAX, Line, NANOS_PER_SECOND, Stream, now};
 use crate::record::{Format, Parser, Record};
@@ -26,40 +26,23 @@ const SETTLE_NANOS: i64 = 2 * NANOS_PER_SECOND;
 /// If its change is further in the future, the clock was set back, and waiting is useless.
 const CLOCK_STEP_NANOS: i64 = 60 * NANOS_PER_SECOND;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Position {
-    /// [`LogFile::id`], or 0 before the first file.
-    pub file: u32,
-    pub offset: u64,
-}
-
-/// How far the lines are stored. One stream can be behind the other, at the beginning of a line that has not ended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cursor {
-    pub positions: [Position; 2],
-    /// The stream is in the rest of a line that was too long.
-    pub discarding: [bool; 2],
-    /// Of the last record.
-    pub time: i64,
-}
-
-struct Partial {
+struct PartialLine {
     start: Position,
     time: i64,
     text: Spool,
 }
 
-impl Partial {
+impl PartialLine {
     fn end(&self, stream: Stream, batch: &mut Batch) {
         let text = self.text.read();
-        let line = cut(self.time, stream, &text);
+        let line = truncate_line(self.time, stream, &text);
         batch.push(Line { truncated: line.truncated || text.len() < self.text.len(), ..line });
     }
 }
 
 #[derive(Default)]
 struct StreamState {
-    partial: Option<Partial>,
+    partial: Option<PartialLine>,
     discarding: bool,
     /// The records before this position are stored already.
     stored_to: Option<Position>,
@@ -69,7 +52,7 @@ struct StreamState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     Running,
-    /// A line that has not ended never will.
+    /// The container has exited, so unfinished lines are final.
     Exited,
     /// The files are about to be removed.
     Removed,
@@ -79,7 +62,7 @@ pub(crate) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Chance {
     More,
-    /// Some are about to go. So nothing waits, and lines that cannot be stored are lost.
+    /// Files are about to be removed. Reading does not wait, and lines that cannot be stored are lost.
     Last,
 }
 
@@ -116,7 +99,7 @@ impl Tail {
         Tail { path, format, parser, at: None, streams, time: cursor.time, unchanged: None }
     }
 
-    /// Just after the lines that `read` has given.
+    /// The cursor after the lines that `read` has returned.
     pub fn cursor(&self) -> Cursor {
         let position = |state: &StreamState| {
             let start = state.partial.as_ref().map(|partial| partial.start);
@@ -148,7 +131,7 @@ impl Tail {
                 if !outcome.more
                     && (phase == Phase::Removed || (files.len() > 1 && (settled || chance == Chance::Last)))
                 {
-                    self.leave(file, files.get(1), buffer, batch, &mut outcome)?;
+                    self.finish_file(file, files.get(1), buffer, batch, &mut outcome)?;
                 }
             }
             if outcome.more || files.len() > 1 {
@@ -230,7 +213,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Takes the record that ends at `end`, of which only so much is read as a line can have.
+    /// Reads the record that ends at `end`, up to the length limit of a line.
     fn take_long(
         &mut self,
         file: &LogFile,
@@ -246,7 +229,7 @@ impl Tail {
     }
 
     /// Takes what is left without a newline, and continues in the next file.
-    fn leave(
+    fn finish_file(
         &mut self,
         file: &LogFile,
         next: Option<&LogFile>,
@@ -292,7 +275,7 @@ impl Tail {
         }
     }
 
-    fn end_partials(&mut self, batch: &mut Batch, which: impl Fn(&Partial) -> bool) {
+    fn end_partials(&mut self, batch: &mut Batch, which: impl Fn(&PartialLine) -> bool) {
         for (state, stream) in self.streams.iter_mut().zip([Stream::Stdout, Stream::Stderr]) {
             if let Some(partial) = state.partial.take_if(|partial| which(partial)) {
                 partial.end(stream, batch);
@@ -306,10 +289,10 @@ impl StreamState {
         if self.discarding {
             self.discarding = record.partial;
         } else if self.partial.is_none() && !record.partial {
-            batch.push(cut(record.time, record.stream, &record.text));
+            batch.push(truncate_line(record.time, record.stream, &record.text));
         } else {
             let partial =
-                self.partial.get_or_insert_with(|| Partial { start, time: record.time, text: Spool::default() });
+                self.partial.get_or_insert_with(|| PartialLine { start, time: record.time, text: Spool::default() });
             partial.text.push(&record.text);
             if !record.partial || partial.text.len() > LINE_BYTES_MAX {
                 partial.end(record.stream, batch);
@@ -320,7 +303,7 @@ impl StreamState {
 }
 
 /// A line of at most [`LINE_BYTES_MAX`], which does not end inside a character of UTF-8.
-fn cut(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
+fn truncate_line(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
     if text.len() <= LINE_BYTES_MAX {
         return Line { time, stream, truncated: false, text };
     }

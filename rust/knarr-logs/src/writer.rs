@@ -10,10 +10,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::block::{Batch, Decoder, Encoder, Place};
+use crate::cursor::Cursor;
 use crate::files::{read_at, replace};
 use crate::line::Source;
 use crate::segment::{Preamble, Segment, SegmentId};
-use crate::tail::Cursor;
 
 /// A block with less text is merged with its neighbours, up to `MERGED_BYTES`.
 const SMALL_BYTES: usize = 128 << 10;
@@ -25,7 +25,7 @@ const MERGED_LINES: u64 = 16_384;
 const SMALL_BLOCKS_MAX: u64 = 256;
 
 pub(crate) struct Writer {
-    /// For the next segment: it has the source of this one, and the newest cursor.
+    /// The next segment's preamble, with the current source and the newest cursor.
     pub preamble: Preamble,
     pub segment: Segment,
     small_blocks: u64,

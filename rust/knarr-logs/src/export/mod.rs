@@ -20,11 +20,11 @@ use crate::losses::Notice;
 use crate::reader::{Positions, Progress, Reader, Sink};
 use crate::store::Store;
 
-/// Of an encoded batch before its last line and before compression, about. Receivers commonly accept 1 MB.
+/// The approximate size at which a batch is full, before compression. Receivers commonly accept 1 MB.
 const BATCH_BYTES: usize = 768 << 10;
 /// What a line needs in a batch beside its text and source.
 const LINE_OVERHEAD_BYTES: usize = 64;
-/// After this much of one namespace, all others can send what they have by then.
+/// A namespace sends at most this much in a round, so that the others get their turn.
 const ROUND_SHARE_BYTES: usize = 4 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl Export {
         BatchSummary { lines: self.batch.entries.len(), lost: self.batch.lost, progress }
     }
 
-    /// How many lines each namespace has in the batch, where they follow each other.
+    /// The number of lines of each namespace. The batch is grouped by namespace.
     pub fn namespace_lines(&self) -> Vec<usize> {
         self.batch.by_namespace().map(<[Entry]>::len).collect()
     }
@@ -100,7 +100,7 @@ impl Export {
         }
     }
 
-    /// The batch is done with. Returns whether the positions have changed.
+    /// Marks the batch as delivered. Returns whether the positions have changed.
     pub fn acknowledge(&mut self) -> bool {
         self.batch = Batch::default();
         let before = std::mem::replace(&mut self.acknowledged, self.reader.positions());
@@ -126,7 +126,7 @@ struct Batch {
     texts: Vec<u8>,
     /// Whether the encoding has the source in each line.
     repeats_sources: bool,
-    /// By the source's address.
+    /// The encoded size of each source, by its address.
     source_bytes: HashMap<usize, usize>,
     bytes: usize,
     lost: u64,
@@ -141,11 +141,11 @@ impl Batch {
 struct Entry {
     source: Arc<Source>,
     number: u64,
-    /// Without its text.
+    /// The line without its text.
     line: Line<'static>,
-    /// In the batch's `texts`.
+    /// The range of its text in the batch's `texts`.
     text: Range<usize>,
-    /// What it adds to the encoded batch, about.
+    /// Its approximate encoded size.
     bytes: usize,
 }
 

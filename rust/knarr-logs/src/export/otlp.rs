@@ -103,7 +103,7 @@ impl KeyValue {
 }
 
 impl Resource {
-    /// With `kubernetes.*`, and the labels below each of the prefixes.
+    /// Creates a resource with the `kubernetes.*` attributes, and the labels below each prefix.
     pub fn new(source: &Source, label_prefixes: &[&str]) -> Resource {
         let fields = metadata(source).map(|(key, value)| KeyValue::text(format!("kubernetes.{key}"), value));
         let mut attributes: Vec<_> = fields.collect();
@@ -146,7 +146,7 @@ pub(super) fn encode<'a>(
     gzip.finish()
 }
 
-/// With the attributes of OpenTelemetry's semantic conventions.
+/// Describes a source in OpenTelemetry's semantic conventions.
 pub(super) fn resource(source: &Source) -> Resource {
     let mut resource = Resource::new(source, &["kubernetes.labels", "k8s.pod.label"]);
     let attributes = &mut resource.attributes;

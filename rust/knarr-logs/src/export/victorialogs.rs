@@ -63,7 +63,7 @@ fn may_be_reformatted(text: &str) -> bool {
 /// One row of a result. Rows with the same time, source and number are one line that was delivered twice.
 pub struct Row {
     pub time: i64,
-    /// A hash of what tells one log from another.
+    /// A hash that identifies the log.
     pub source: u64,
     pub number: u64,
     /// As a node would send it; empty if the search does not select the line.
@@ -142,12 +142,12 @@ pub struct VictoriaLogsQuery {
 }
 
 impl VictoriaLogsQuery {
-    /// Those that `decode` reads.
+    /// The fields that `decode` reads.
     pub const FIELDS: &str = "_time, _msg, stream, kubernetes.host, kubernetes.namespace_name, kubernetes.pod_name, \
         kubernetes.pod_id, kubernetes.container_name, kubernetes.container_image, knarr.attempt, knarr.owners, \
         knarr.labels, knarr.component, knarr.line, knarr.base64, knarr.empty, knarr.truncated";
 
-    /// `node`: the name of one, or "".
+    /// `node` limits the search to one node, unless it is empty.
     pub fn new(filter: Filter, node: String) -> VictoriaLogsQuery {
         VictoriaLogsQuery { filter: Arc::new(filter), node }
     }
@@ -172,7 +172,7 @@ impl VictoriaLogsQuery {
             filters.push(format!("knarr.owners:~{}", quoted(&json_pattern(&query.workload))));
         }
         filters.extend(selector.requirements().iter().map(label_filter));
-        let grep = (!query.grep.is_empty()).then(|| unoptimized(&query.grep));
+        let grep = (!query.grep.is_empty()).then(|| disable_prefix_matching(&query.grep));
         let values = self.filter.verbatim_values().map(|value| format!(r"{}|\\", regex::escape(value)));
         let texts: Vec<_> =
             grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quoted(&pattern))).collect();
@@ -182,17 +182,17 @@ impl VictoriaLogsQuery {
         filters.join(" ")
     }
 
-    /// `response`: whole lines.
+    /// Decodes a part of a response, which must consist of whole lines.
     pub fn decode(&self, response: Vec<u8>) -> Rows {
         Rows { query: self.clone(), response, offset: 0, scan: Scan::default() }
     }
 }
 
-/// The rows of a response, some after each short piece of work. The last item is None if a line is not a row.
+/// Yields the rows of a response in short steps. The last item is None if a line is not a row.
 pub struct Rows {
     query: VictoriaLogsQuery,
     response: Vec<u8>,
-    /// Of the next row.
+    /// The offset of the next row.
     offset: usize,
     scan: Scan,
 }
@@ -272,7 +272,7 @@ fn json_pattern(text: &str) -> String {
 
 /// VictoriaLogs matches a pattern's literal prefix by itself, and the rest without what precedes it. So it would miss
 /// `foo` for `foo\b`. An alternative that never matches prevents that; plain words keep the faster way.
-fn unoptimized(pattern: &str) -> String {
+fn disable_prefix_matching(pattern: &str) -> String {
     if pattern.chars().all(|char| char.is_alphanumeric() || " |_-:/=,\"'".contains(char)) {
         return pattern.to_owned();
     }
