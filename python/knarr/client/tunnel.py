@@ -25,32 +25,31 @@ from knarr.kits.text.timestamps import parse_time
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
 _KEEPALIVE_SECONDS_MAX: Final = 32767  # Linux accepts no more
 #: Headers that concern one connection only, and those that are written anew.
-_DROPPED: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
+_HOP_BY_HOP_HEADERS: Final = frozenset(("connection", "keep-alive", "proxy-connection", "host"))
 
 
 class _Login(NamedTuple):
-    """What a credential plugin has answered. certificate: with its key, as PEM, or ""."""
+    """What a credential plugin has answered."""
 
     token: str
-    certificate: str
+    certificate: str  # with its key, as PEM, or ""
     expires: datetime | None
 
 
 @dataclass(frozen=True, slots=True)
 class Head:
-    """The first lines of a request or a response. first: three words: method, target, version; or version, code,
-    reason."""
+    """The first lines of a request or a response."""
 
-    first: tuple[str, str, str]
+    first: tuple[str, str, str]  # three words: method, target, version; or version, code, reason
     headers: tuple[tuple[str, str], ...]
 
     def get(self, name: str) -> str:
         return next((value for key, value in self.headers if key.lower() == name), "")
 
     def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
-        """The text. These headers replace others with the same name, and those that concern one connection."""
+        """Encode the head. The given headers replace those with the same name, and the hop-by-hop headers."""
         own = list(headers)
-        dropped = _DROPPED | {name.lower() for name, _ in own}
+        dropped = _HOP_BY_HOP_HEADERS | {name.lower() for name, _ in own}
         kept = [pair for pair in self.headers if pair[0].lower() not in dropped]
         lines = [" ".join(self.first), *(f"{key}: {value}" for key, value in [*own, *kept])]
         return "\r\n".join([*lines, "", ""]).encode("latin-1")
@@ -116,7 +115,7 @@ class Tunnel:
         if found.exec:
             now = datetime.now(UTC)
             if self._login is None or (self._login.expires and self._login.expires < now + _EXPIRY_MARGIN):
-                self._login = _ask(found.exec)
+                self._login = _run_plugin(found.exec)
             return self._login
         token = Path(found.token_file).read_text().strip() if found.token_file else found.token
         return _Login(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
@@ -150,7 +149,7 @@ async def server_time(connection: Connection, timeout_seconds: float) -> datetim
     return parsedate_to_datetime(date) if date else None
 
 
-def _ask(plugin: dict[str, Any]) -> _Login:
+def _run_plugin(plugin: dict[str, Any]) -> _Login:
     """Run a credential plugin. Source: client-go `plugin/pkg/client/auth/exec`."""
     command = [plugin["command"], *plugin["arguments"]]
     environment = os.environ | dict(plugin["environment"]) | {"KUBERNETES_EXEC_INFO": plugin["info"]}

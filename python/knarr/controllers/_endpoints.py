@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 
-CHANGED: Final = "endpoints.kubernetes.io/last-change-trigger-time"
+TRIGGER_TIME: Final = "endpoints.kubernetes.io/last-change-trigger-time"
 
 
 class Service(NamedTuple):
@@ -35,7 +35,7 @@ class Service(NamedTuple):
 
     @property
     def topology_aware(self) -> bool:
-        """The older annotation takes precedence."""
+        """Whether topology-aware routing is enabled. The older annotation takes precedence."""
         return (self.topology_mode if self.topology_hints is None else self.topology_hints) in ("Auto", "auto")
 
     @property
@@ -80,21 +80,21 @@ POD_FIELDS = (
 )
 
 
-def changed_at(service: Service, pods: Iterable[Pod]) -> Object:
+def trigger_time_annotation(service: Service, pods: Iterable[Pod]) -> Object:
     """The annotation with the time of the change that caused this write. Proxies use it to measure their delay."""
     times = (time for time in (service.created, *(pod.ready_since for pod in pods)) if time)
     latest = max(times, default="")
-    return {CHANGED: latest} if latest else {}
+    return {TRIGGER_TIME: latest} if latest else {}
 
 
-def belongs(pod: Pod, service: Service, *, terminating: bool) -> bool:
+def is_endpoint(pod: Pod, service: Service, *, terminating: bool) -> bool:
     """Whether the pod is an endpoint at all. terminating: include pods that are being deleted (slices mark them)."""
     if not pod.ips or pod.phase in ("Succeeded", "Failed"):
         return False
     return pod.deleted is None or terminating or bool(service.not_ready_too)
 
 
-class PortTexts:
+class PortEncoder:
     """The ports of pods as endpoints of one Service, as JSON. Pods with the same numbers share the work."""
 
     def __init__(self, service: Service) -> None:
@@ -115,7 +115,7 @@ class PortTexts:
 
 
 def _ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object]:
-    """numbers: of a pod's ports, by name and protocol."""
+    """The endpoint ports of a pod. `numbers` maps name and protocol to its port numbers."""
     ports = []
     for given in service.ports or []:
         target = given.get("targetPort") or given.get("port") or 0
@@ -129,17 +129,17 @@ def _ports(service: Service, numbers: dict[tuple[str, str], int]) -> list[Object
     return ports
 
 
-def target(pod: Pod) -> Object:
+def target_ref(pod: Pod) -> Object:
     return {"kind": "Pod", "namespace": pod.namespace, "name": pod.name, "uid": pod.uid}
 
 
-def named(pod: Pod, service: Service) -> str:
+def dns_hostname(pod: Pod, service: Service) -> str:
     """The pod's host name in the DNS names of the service, "" for none."""
     return pod.hostname if pod.hostname and pod.subdomain == service.name else ""
 
 
 def ports_key(ports: list[Object] | None) -> frozenset[tuple[Any, ...]]:
-    """Equal for equivalent lists of slice ports, whatever their order and explicit defaults."""
+    """A key for comparing lists of slice ports, which ignores their order and explicit defaults."""
     return frozenset(
         (port.get("name") or "", port.get("protocol") or "TCP", port.get("port"), port.get("appProtocol") or "")
         for port in ports or ()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from datetime import datetime, timedelta
 from typing import Any, Final
 
@@ -10,7 +11,7 @@ from knarr.codec import json_dumps
 from knarr.kits.text.timestamps import time_or_none
 
 PLAN_BYTES_MAX: Final = 8 << 20
-"""The JSON of the objects that one plan creates. All of them are built first, even if a quota then refuses them."""
+"""Limits the JSON size of the objects that one plan creates, because all are built before any is sent."""
 
 
 def burst(template: object, extra_bytes: int = 0) -> int:
@@ -41,3 +42,10 @@ def available_in(ready: str | None, since: str | None, min_ready: int, now: date
     if begin is None:
         return None
     return max(0.0, (begin + timedelta(seconds=min_ready) - now).total_seconds())
+
+
+def resolve_percentage(value: int | str | None, total: int) -> int:
+    """An IntOrString, applied to a total and rounded up."""
+    if isinstance(value, str):
+        return math.ceil(int(value.removesuffix("%")) * total / 100)
+    return int(value or 0)

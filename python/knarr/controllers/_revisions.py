@@ -26,20 +26,20 @@ _PREFIX_MAX: Final = 223  # characters of the owner's name in that of a revision
 
 
 class Revision(NamedTuple):
-    """number: that of the template; revision: that of the object, as in every row."""
+    """A ControllerRevision."""
 
     namespace: str
     name: str
     uid: str
-    revision: int
+    revision: int  # the object's resourceVersion
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
-    number: Annotated[int | None, "revision"]
+    number: Annotated[int | None, "revision"]  # the template's revision number
     data: Annotated[dict[str, Any] | None, "data"]
 
     @property
     def template(self) -> dict[str, Any]:
-        """Empty if there is none: the API does not validate a revision's data."""
+        """The pod template, or {} if there is none: the API does not validate a revision's data."""
         match self.data:
             case {"spec": {"template": {"spec": dict()} as held}}:
                 return {key: value for key, value in held.items() if key != "$patch"}
@@ -49,7 +49,7 @@ class Revision(NamedTuple):
         return (self.labels or {}).get(label, self.name)
 
 
-class Set(Protocol):
+class RevisionOwner(Protocol):
     """The fields of a StatefulSet or a DaemonSet that are read here."""
 
     @property
@@ -69,17 +69,16 @@ class Set(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Newest:
-    """The revision of a set's template. hash: the end of its name; collisions: how many other names were taken.
-    duplicates: older revisions of the same template."""
+class LatestRevision:
+    """The revision of a set's template."""
 
     name: str
-    hash: str
-    collisions: int
-    duplicates: tuple[Revision, ...] = ()
+    hash: str  # the end of its name
+    collisions: int  # how many other names were taken
+    duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 
 
-def watches(resource: Resource, row: type[Set]) -> tuple[Watch, Watch]:
+def watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]:
     """Revisions wake their set, and the sets that may adopt them or are waiting for their name."""
     selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
     owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))
@@ -115,7 +114,7 @@ def _fnv1(value: int, text: bytes) -> int:
     return value
 
 
-def history(views: Views, plan: Plan, resource: Resource, found: Set) -> list[Revision]:
+def history(views: Views, plan: Plan, resource: Resource, found: RevisionOwner) -> list[Revision]:
     """The revisions of a set, oldest template first. Those without a controller are adopted."""
     lens = views[Revision]
     revisions = controlled(views, Revision, found.namespace, found.uid)
@@ -126,7 +125,9 @@ def history(views: Views, plan: Plan, resource: Resource, found: Set) -> list[Re
     return sorted(revisions, key=lambda row: (row.number or 0, row.created or "", row.name))
 
 
-def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: list[Revision], label: str) -> Newest:
+def newest(
+    views: Views, plan: Plan, resource: Resource, found: RevisionOwner, revisions: list[Revision], label: str
+) -> LatestRevision:
     """The revision of the current template. It is created if there is none. If the set returned to an old template, its
     revision gets the highest number. label: the label with a revision's hash."""
     template = (found.spec or {}).get("template") or {}
@@ -142,15 +143,15 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
             plan.writes.append(
                 Write("patch", CONTROLLER_REVISIONS, same.namespace, same.name, {"revision": number}, uid=same.uid)
             )
-        return Newest(same.name, same.hash(label), collisions, tuple(equal[:-1]))
+        return LatestRevision(same.name, same.hash(label), collisions, tuple(equal[:-1]))
     for digest in data_hashes(data, collisions):
         name = f"{found.name[:_PREFIX_MAX]}-{digest}"
         taken = views[Revision].get(found.namespace, name)
         if taken is None:
             break
         if taken.data == data:
-            # That of an earlier set with this name, soon orphaned or deleted. Another name would restart adopted pods.
-            return Newest(name, digest, collisions)
+            # An earlier set with this name still owns the revision. Choosing another name would restart adopted pods.
+            return LatestRevision(name, digest, collisions)
         collisions += 1
     metadata: Object = {
         "name": name,
@@ -167,10 +168,10 @@ def newest(views: Views, plan: Plan, resource: Resource, found: Set, revisions: 
         "revision": number,
     }
     plan.writes.append(Write("create", CONTROLLER_REVISIONS, found.namespace, body=body))
-    return Newest(name, digest, collisions)
+    return LatestRevision(name, digest, collisions)
 
 
-def forget(found: Set, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
+def prune_history(found: RevisionOwner, past: list[Revision], used: Collection[str], group: int) -> list[Write]:
     """Deletes the oldest revisions beyond the set's history limit. past: those that count; used: the names of those
     among them that must be kept."""
     limit = (found.spec or {}).get("revisionHistoryLimit")

@@ -41,7 +41,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /namespace. Its claims are handled together, so that they share one list of pods."""
+    """The key is /namespace. Its claims are handled together, so that they share one list of pods."""
     namespace = split(key)[1]
     claims = views[Claim].in_namespace(namespace)
     writes = [write for claim in claims for write in protect(PERSISTENT_VOLUME_CLAIMS, claim, FINALIZER)]
@@ -65,7 +65,7 @@ def _row(pod: Object) -> Pod:
 
 
 def _unused(claims: list[Claim], pods: list[Pod]) -> list[Claim]:
-    """Only pods with a node count. A pod without one does not get one while its claim is being deleted."""
+    """The claims that no scheduled pod uses. An unscheduled pod gets no node while its claim is being deleted."""
     named, ephemeral = set(), set()
     for pod in pods:
         for volume in (pod.volumes or ()) if pod.node else ():

@@ -33,7 +33,8 @@ class Namespace(NamedTuple):
 
 
 class ConfigMap(NamedTuple):
-    """ca: the only data key that matters. Other ConfigMaps do not have it, so only their names are stored here."""
+    """A ConfigMap. ca: the only data key that matters. Other ConfigMaps do not have it, so only their names are stored
+    here."""
 
     namespace: str
     name: str
@@ -44,7 +45,7 @@ class ConfigMap(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: /name of a Namespace."""
+    """The key is the `/name` of a Namespace."""
     plan = Plan()
     ca = views.settings.get("root_ca")
     namespace = views[Namespace].get("", split(key)[1])

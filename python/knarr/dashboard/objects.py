@@ -21,8 +21,8 @@ def is_secret(resource: Resource) -> bool:
     return resource.group_resource == "secrets"
 
 
-def redacted(secret: Object) -> Object:
-    """All annotations are hidden too: kubectl and other tools keep a copy of the applied object in one."""
+def redact(secret: Object) -> Object:
+    """Hide a Secret's values and annotations. kubectl and other tools copy the applied object into an annotation."""
 
     def hide(holder: Object, field: str) -> Object:
         return holder | {field: dict.fromkeys(holder[field], HIDDEN)} if holder.get(field) else holder
@@ -31,9 +31,9 @@ def redacted(secret: Object) -> Object:
 
 
 def details(resource: Resource, item: Object, reveal: bool) -> Object:
-    """reveal: include the values of a Secret."""
+    """The data for an object's page. reveal: include the values of a Secret."""
     if is_secret(resource) and not reveal:
-        item = redacted(item)
+        item = redact(item)
     metadata = {key: value for key, value in item["metadata"].items() if key != "managedFields"}
     status = item.get("status")
     conditions = status.get("conditions") if isinstance(status, dict) else None

@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.diagnosis.report import ObjectRef
+from knarr.kits.objects import find_controller
 
 WEBHOOK_CONFIGURATIONS: Final = tuple(
     Resource("admissionregistration.k8s.io", "v1", f"{kind.lower()}s", kind, namespaced=False)
@@ -31,7 +32,7 @@ def namespace_of(item: Object) -> str:
 
 
 def uid_of(item: Object) -> str:
-    """Objects of aggregated APIs may have none."""
+    """The object's uid, or a substitute, because objects of aggregated APIs may have none."""
     return str(item["metadata"].get("uid") or ref_of(item))
 
 
@@ -44,13 +45,13 @@ def ref_to(resource: Resource, name: str, namespace: str = "") -> ObjectRef:
 
 
 def title(item: Object) -> str:
-    """`Deployment web`"""
+    """The kind and name, such as `Deployment web`."""
     return f"{item['kind']} {name_of(item)}"
 
 
 def controller_of(item: Object) -> Object:
     """The ownerReference of its controller; empty if it has none."""
-    return next((each for each in item["metadata"].get("ownerReferences") or () if each.get("controller")), {})
+    return find_controller(item["metadata"].get("ownerReferences")) or {}
 
 
 def conditions_of(item: Object) -> list[Object]:

@@ -1,4 +1,4 @@
-"""What is remembered of each listed pod: little enough for a cluster with 100,000 of them."""
+"""A compact index of pods, small enough for a cluster with 100,000 of them."""
 
 from __future__ import annotations
 
@@ -24,23 +24,22 @@ _MIRROR: Final = "kubernetes.io/config.mirror"
 
 @dataclass(frozen=True, slots=True)
 class Pod:
-    """owner: the uid of its controller. drained: whether a drain evicts it. ports: (name, number, protocol).
-    requests: as from `pod_total`. encoded: the whole object as JSON, if it shows any sign of trouble."""
+    """The summary of a listed pod."""
 
     namespace: str
     name: str
     uid: str
     labels: dict[str, str]
-    owner: str
+    owner: str  # the uid of its controller
     node: str
     phase: str
     ready: bool
     deleted: bool
-    drained: bool
-    ports: tuple[tuple[str, int, str], ...]
+    drained: bool  # whether a drain evicts it
+    ports: tuple[tuple[str, int, str], ...]  # (name, number, protocol)
     claims: tuple[str, ...]
-    requests: tuple[tuple[str, int], ...]
-    encoded: bytes
+    requests: tuple[tuple[str, int], ...]  # as from `pod_total`
+    encoded: bytes  # the whole object as JSON, if it shows any sign of trouble
 
     @property
     def ended(self) -> bool:
@@ -62,38 +61,38 @@ class PodIndex:
         ready = bool(condition(item, "Ready", "True"))
         ports = ((each.get("name", ""), each["containerPort"], each["protocol"]) for each in container_ports(item))
         pod = Pod(
-            namespace=self._shared(metadata["namespace"]),
+            namespace=self._intern(metadata["namespace"]),
             name=metadata["name"],
             uid=metadata["uid"],
             labels=self._labels.setdefault(tuple(labels.items()), labels),
-            owner=self._shared(owner.get("uid", "")),
-            node=self._shared(spec.get("nodeName", "")),
-            phase=self._shared(at(item, "status", "phase") or ""),
+            owner=self._intern(owner.get("uid", "")),
+            node=self._intern(spec.get("nodeName", "")),
+            phase=self._intern(at(item, "status", "phase") or ""),
             ready=ready,
             deleted="deletionTimestamp" in metadata,
             drained=owner.get("kind") != "DaemonSet" and _MIRROR not in (metadata.get("annotations") or ()),
-            ports=self._shared(tuple(ports)),
+            ports=self._intern(tuple(ports)),
             claims=tuple(claims_of(item)),
-            requests=self._shared(tuple(pod_total(spec, "requests").items())),
+            requests=self._intern(tuple(pod_total(spec, "requests").items())),
             encoded=json_dumps(item) if self._is_suspect(item, ready) else b"",
         )
         self.pods.append(pod)
 
     def selected(self, namespace: str, selector: Object) -> list[Pod]:
-        """selector: a LabelSelector."""
+        """The pods that match a LabelSelector."""
         terms = list((selector.get("matchLabels") or {}).items()) or [("", "")]
         candidates = [self._by_label.get((namespace, key, value), []) for key, value in terms]
         return [pod for pod in min(candidates, key=len) if selects(selector, pod.labels)]
 
     @cached_property
     def by_node(self) -> dict[str, list[Pod]]:
-        return self._grouped("node")
+        return self._group_by("node")
 
     @cached_property
     def by_owner(self) -> dict[str, list[Pod]]:
-        return self._grouped("owner")
+        return self._group_by("owner")
 
-    def _grouped(self, field: str) -> dict[str, list[Pod]]:
+    def _group_by(self, field: str) -> dict[str, list[Pod]]:
         groups = defaultdict(list)
         for pod in self.pods:
             groups[getattr(pod, field)].append(pod)
@@ -101,14 +100,14 @@ class PodIndex:
 
     @cached_property
     def _by_label(self) -> dict[tuple[str, str, str], list[Pod]]:
-        """By namespace, key and value. An empty key has all pods of the namespace."""
+        """Pods by namespace, label key and value. The empty key has all pods of the namespace."""
         groups = defaultdict(list)
         for pod in self.pods:
             for key, value in (("", ""), *pod.labels.items()):
                 groups[pod.namespace, key, value].append(pod)
         return groups
 
-    def _shared(self, value: T) -> T:
+    def _intern(self, value: T) -> T:
         known: T = self._values.setdefault(value, value)
         return known
 
@@ -125,7 +124,7 @@ class PodIndex:
 
 
 def has_restarted_recently(status: Object, now: float) -> bool:
-    """status: of a container."""
+    """Whether a container status shows a recent restart."""
     if not status.get("restartCount"):
         return False
     return now - seconds_or_zero(at(status, "lastState", "terminated", "finishedAt")) < RECENT_SECONDS

@@ -20,7 +20,7 @@ from knarr.client.resources import CONFIG_MAPS, EVENTS, PODS, SECRETS
 from knarr.codec import json_loads
 from knarr.diagnosis.objects import at, name_of, namespace_of, uid_of
 from knarr.diagnosis.pod_index import Pod, PodIndex
-from knarr.diagnosis.wording import listed, shortened
+from knarr.diagnosis.wording import format_names, shorten
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.logs.query import LogQuery
 from knarr.values import selector_text
@@ -42,17 +42,18 @@ _MESSAGE_MAX: Final = 4096  # characters of an Event that are searched; anybody 
 
 
 class Event(NamedTuple):
-    """time: when it last happened, in seconds since 1970. container: "" if it is about the whole object."""
+    """The summary of an Event."""
 
-    time: float
+    time: float  # when it last happened, in seconds since 1970
     warning: bool
     reason: str
     message: str
-    container: str
+    container: str  # "" if it is about the whole object
 
 
 class Reader:
-    """scope: the namespace of which everything is examined, "" for the cluster; None if only one object is."""
+    """Reads and caches objects. scope: the namespace of which everything is examined, "" for the cluster; None if only
+    one object is."""
 
     def __init__(self, http: HttpClient, now: float, scope: str | None) -> None:
         self.scope = scope
@@ -71,17 +72,18 @@ class Reader:
 
     @property
     def unchecked(self) -> list[str]:
-        """One sentence for each gap."""
+        """One sentence for each thing that could not be checked."""
         denied = [
-            f"you may not {verb} {listed(resources, 12)}{where}" for (verb, where), resources in self._forbidden.items()
+            f"you may not {verb} {format_names(resources, 12)}{where}"
+            for (verb, where), resources in self._forbidden.items()
         ]
         return [*denied, *self._notes]
 
     def note(self, gap: str) -> None:
         self._notes[gap] = None
 
-    def may_spend(self, details: str) -> bool:
-        """Whether one more of these is within the limit. details: the end of a sentence about them."""
+    def take_budget(self, details: str) -> bool:
+        """Count one costly request, and return whether it is within the limit. `details` describes its kind."""
         self._reads[details] += 1
         if self._reads[details] > _DETAILS_MAX:
             self.note(f"only the first {_DETAILS_MAX} {details}; name an object to see more")
@@ -91,10 +93,10 @@ class Reader:
         """Whether everything in this namespace is examined anyway."""
         return self.scope in ("", namespace)
 
-    def _area(self, resource: Resource, namespace: str) -> str:
+    def _list_scope(self, resource: Resource, namespace: str) -> str:
         return "" if self.scope == "" or not resource.namespaced else namespace
 
-    def _failed(self, error: ApiError, verb: str, resource: str, namespace: str) -> None:
+    def _record_failure(self, error: ApiError, verb: str, resource: str, namespace: str) -> None:
         if isinstance(error, Unauthorized | ConnectionFailed):
             raise error
         where = f" in namespace {namespace}" if namespace else ""
@@ -109,16 +111,16 @@ class Reader:
         """Raises ApiError."""
         accept = _METADATA.format("") if metadata else _JSON
         body = await self._http.request("GET", resource.path(namespace, name), accept=accept)
-        return _trimmed(resource, json_loads(body))
+        return _trim(resource, json_loads(body))
 
     async def get(
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
     ) -> Object | None:
-        """The object, or MISSING. metadata: no more is needed. optional: it is no gap if it cannot be read."""
+        """The object, or MISSING. `metadata` reads only that. With `optional`, a failed read is not reported."""
         if not is_name(name) or (resource.namespaced and not is_name(namespace)):
             return MISSING
         namespace = namespace if resource.namespaced else ""
-        key, area = (resource, namespace, name, metadata), self._area(resource, namespace)
+        key, area = (resource, namespace, name, metadata), self._list_scope(resource, namespace)
         if key in self._objects:
             return self._objects[key]
         self._reads[resource, area] += 1
@@ -137,13 +139,13 @@ class Reader:
         except ApiError as error:
             self._reads[resource, namespace, Forbidden] += 1
             if not optional:
-                self._failed(error, "get", resource.group_resource, namespace)
+                self._record_failure(error, "get", resource.group_resource, namespace)
         self._objects[key] = found
         return found
 
     async def objects(self, resource: Resource, namespace: str = "", *, metadata: bool = False) -> list[Object] | None:
-        """All of a namespace, or with "" all."""
-        area = self._area(resource, namespace)
+        """The objects of a namespace, or of all namespaces if it is ""."""
+        area = self._list_scope(resource, namespace)
         if namespace and resource.namespaced and not area:
             return await self.grouped(resource, namespace, namespace_of, namespace)
         found = await self._list(resource, area, "", metadata=metadata)
@@ -153,7 +155,7 @@ class Reader:
         self, resource: Resource, namespace: str, key: Callable[[Object], str], value: str, labels: str = ""
     ) -> list[Object] | None:
         """The objects of a namespace whose key has this value. labels: a selector that all of them match."""
-        area, labels = self._area(resource, namespace), "" if self.covers(namespace) else labels
+        area, labels = self._list_scope(resource, namespace), "" if self.covers(namespace) else labels
         found = await self._list(resource, area, labels)
         if found is None:
             return None
@@ -173,7 +175,7 @@ class Reader:
                 self._lists[key] = {(namespace_of(each), name_of(each)): each async for each in items}
             except ApiError as error:
                 self._lists[key] = None
-                self._failed(error, "list", resource.group_resource, area)
+                self._record_failure(error, "list", resource.group_resource, area)
         return self._lists[key]
 
     async def _items(
@@ -185,7 +187,7 @@ class Reader:
             params = {name: value for name, value in query.items() if value}
             page = json_loads(await self._http.request("GET", resource.path(area), params=params, accept=accept))
             for item in page.get("items") or ():
-                yield _trimmed(resource, item)
+                yield _trim(resource, item)
             query["continue"] = at(page, "metadata", "continue")
             if not query["continue"]:
                 return
@@ -197,7 +199,7 @@ class Reader:
             try:
                 found, failures = await discover(self._http)
             except ApiError as error:
-                self._failed(error, "list", "the kinds of the server", "")
+                self._record_failure(error, "list", "the kinds of the server", "")
             else:
                 self._served = [each for each in found if each.preferred]
                 for failure in failures:
@@ -207,13 +209,13 @@ class Reader:
     # ---- pods ----
 
     async def all_pods(self, namespace: str) -> PodIndex | None:
-        """It may have those of other namespaces, too."""
-        return await self._pod_index(self._area(PODS, namespace))
+        """An index of the namespace's pods. It may include those of other namespaces."""
+        return await self._pod_index(self._list_scope(PODS, namespace))
 
     async def pods(self, namespace: str, selector: Object) -> list[Pod] | None:
-        """selector: a LabelSelector."""
+        """The pods that match a LabelSelector."""
         labels = "" if self.covers(namespace) else selector_text(selector)
-        index = await self._pod_index(self._area(PODS, namespace), labels)
+        index = await self._pod_index(self._list_scope(PODS, namespace), labels)
         return None if index is None else index.selected(namespace, selector)
 
     async def pods_on(self, node: str) -> list[Pod] | None:
@@ -230,19 +232,19 @@ class Reader:
                 self._pods[key] = index
             except ApiError as error:
                 self._pods[key] = None
-                self._failed(error, "list", "pods" if area else "the pods of all namespaces", area)
+                self._record_failure(error, "list", "pods" if area else "the pods of all namespaces", area)
         return self._pods[key]
 
     # ---- Events ----
 
     async def events(self, item: Object) -> list[Event]:
-        """Those about an object, the latest first."""
+        """The Events about an object, the latest first."""
         namespace, kind = namespace_of(item), item["kind"]
         self._reads[EVENTS, kind] += 1
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
             found = await self._event_index(namespace, f"involvedObject.uid={uid_of(item)}")
         else:  # healthy pods have many Events, so only namespaces with an unhealthy one are read
-            area = namespace if kind == "Pod" else self._area(EVENTS, namespace)
+            area = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
             found = await self._event_index(area, f"involvedObject.kind={kind}")
         return (found or {}).get(uid_of(item), [])
 
@@ -258,7 +260,7 @@ class Reader:
                     by_uid[at(item, "involvedObject", "uid")].append((_event(item), _revision(item)))
             except ApiError as error:
                 self._events[area, fields] = None
-                self._failed(error, "list", "events", area)
+                self._record_failure(error, "list", "events", area)
             else:  # times have whole seconds, so the order of the writes decides between equal ones
                 self._events[area, fields] = {
                     uid: [event for event, _ in sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)]
@@ -271,7 +273,7 @@ class Reader:
     async def log(self, pod: Object, container: str, *, previous: bool) -> list[str] | None:
         """The last lines of a container."""
         namespace, name, node = namespace_of(pod), name_of(pod), pod["spec"].get("nodeName")
-        if node in self._silent_nodes or not self.may_spend(_LOGS):
+        if node in self._silent_nodes or not self.take_budget(_LOGS):
             return None
         params = {"container": container, "tailLines": str(_LOG_LINES), "limitBytes": str(_LOG_BYTES_MAX)}
         try:
@@ -283,7 +285,7 @@ class Reader:
                 timeout_seconds=_LOG_TIMEOUT_SECONDS,
             )
         except Forbidden as error:
-            self._failed(error, "get", "pods/log", namespace)
+            self._record_failure(error, "get", "pods/log", namespace)
             return None
         except ApiError as error:
             if isinstance(error, ConnectionFailed) or error.code >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -315,7 +317,7 @@ class Reader:
         )
         lines: list[LogLine] = []
         try:
-            if self.may_spend(_LOGS):
+            if self.take_budget(_LOGS):
                 async with aclosing(search(self._http, query)) as results:
                     async for result in results:
                         lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)
@@ -326,12 +328,12 @@ class Reader:
 
 
 def is_name(text: str) -> bool:
-    """Anything else would make the path of something other than one object."""
+    """Whether the text is safe to use as an object's name in a path."""
     return text not in ("", ".", "..") and "/" not in text and text.isprintable()
 
 
-def _trimmed(resource: Resource, item: Object) -> Object:
-    """Without what is large and never read. Of Secrets and ConfigMaps, only the names of the keys are kept."""
+def _trim(resource: Resource, item: Object) -> Object:
+    """Drop large fields that no check reads. Secrets and ConfigMaps keep only the names of their keys."""
     item["apiVersion"], item["kind"] = resource.api_version, resource.kind
     metadata = item["metadata"]
     metadata.pop("managedFields", None)
@@ -353,7 +355,7 @@ def _event(item: Object) -> Event:
     time = at(item, "series", "lastObservedTime") or item.get("lastTimestamp") or item.get("eventTime")
     container = (at(item, "involvedObject", "fieldPath") or "").partition("{")[2].removesuffix("}")
     message = (item.get("message") or "").removeprefix("(combined from similar events): ").strip()
-    message = shortened(message, _MESSAGE_MAX)
+    message = shorten(message, _MESSAGE_MAX)
     return Event(seconds_or_zero(time), item.get("type") == "Warning", item.get("reason") or "", message, container)
 
 

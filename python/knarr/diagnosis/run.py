@@ -45,7 +45,7 @@ from knarr.diagnosis.rejections import check_quota
 from knarr.diagnosis.report import Diagnosis, ObjectRef, Status
 from knarr.diagnosis.services import check_ingress, check_service
 from knarr.diagnosis.storage import check_claim, check_volume
-from knarr.diagnosis.wording import counted, printable
+from knarr.diagnosis.wording import format_count, printable
 from knarr.diagnosis.workloads import (
     check_daemon_set,
     check_deployment,
@@ -119,7 +119,7 @@ async def diagnose_all(http: HttpClient, namespace: str = "") -> Diagnosis:
         if resource.namespaced or not namespace:
             causes += await _causes_of_kind(inquiry, resource, namespace)
     causes = list(dict.fromkeys(causes))
-    return _diagnosis(inquiry, None, Verdict(_tally(inquiry, causes), causes))
+    return _diagnosis(inquiry, None, Verdict(_summarize(inquiry, causes), causes))
 
 
 def _check_names(*names: str) -> None:
@@ -141,7 +141,7 @@ async def _examine(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) -> list[Cause]:
-    """Leaves out what an owner has judged, such as the failed pods of a Job that has completed."""
+    """Check all objects of a kind, except those covered by an owner, such as the failed pods of a completed Job."""
     if resource == PODS:
         index = await inquiry.reader.all_pods(namespace)
         pods = index.pods if index else ()
@@ -157,7 +157,7 @@ async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) 
 
 
 async def _deleted_pod(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
-    """What Events and knarr's log store remember; None if that is nothing."""
+    """Explain a deleted pod from Events and stored logs. Returns None if there are neither."""
     events = await inquiry.reader.events_of_deleted_pod(pod.namespace, pod.name)
     logs = await inquiry.reader.stored_log(pod.namespace, pod=pod.name)
     if not events and not logs:
@@ -168,13 +168,13 @@ async def _deleted_pod(inquiry: Inquiry, pod: ObjectRef) -> Cause | None:
     return cause
 
 
-def _tally(inquiry: Inquiry, causes: Sequence[Cause]) -> str:
+def _summarize(inquiry: Inquiry, causes: Sequence[Cause]) -> str:
     counts = Counter(cause.severity for cause in causes)
     parts = {
-        "error": counted(counts["error"], "problem"),
-        "unknown": counted(counts["unknown"], "possible problem"),
-        "progressing": f"{counted(counts['progressing'], 'change')} in progress",
-        "warning": counted(counts["warning"], "warning"),
+        "error": format_count(counts["error"], "problem"),
+        "unknown": format_count(counts["unknown"], "possible problem"),
+        "progressing": f"{format_count(counts['progressing'], 'change')} in progress",
+        "warning": format_count(counts["warning"], "warning"),
     }
     if causes:
         return ", ".join(parts[severity] for severity in SEVERITIES if counts[severity])

@@ -45,13 +45,14 @@ def syntax_trees(data: bytes) -> list[YamlNode]:
     except UnicodeDecodeError as error:
         raise FileError(data.count(b"\n", 0, error.start) + 1, "this is not UTF-8 text") from None
     except ValueError as error:
-        before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())  # from a web page; noticed only lines later
+        # Pasted from a web page; the parser fails later.
+        before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())
         if space:
             raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
-        raise _located(error) from None
+        raise _to_file_error(error) from None
 
 
-def _located(error: ValueError) -> FileError:
+def _to_file_error(error: ValueError) -> FileError:
     parts = re.fullmatch(r"(?:yaml: )?(?:line (\d+): )?(.*)", str(error), re.DOTALL)
     assert parts is not None
     return FileError(int(parts[1] or 1), parts[2])
@@ -63,19 +64,18 @@ def is_null(node: YamlNode) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Builder:
-    """Converts a syntax tree to lists and `Fields`. on_duplicate(key, line): if it returns, the last value counts.
-    last_merge_wins: among several `<<` in one mapping."""
+    """Converts a syntax tree to lists and `Fields`. on_duplicate(key, line): if it returns, the last value counts."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
     on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
-    last_merge_wins: bool = False
+    last_merge_wins: bool = False  # among several `<<` in one mapping
 
     def build(self, root: YamlNode) -> Any:
         """Raises FileError."""
         try:
             return self._value(root)
         except YamlError as error:
-            raise _located(error) from None
+            raise _to_file_error(error) from None
         except RecursionError:
             raise FileError(root.line, "this is nested too deeply") from None
 

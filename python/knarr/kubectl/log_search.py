@@ -14,7 +14,7 @@ from knarr.kubectl.remote.streams import put
 from knarr.kubectl.session import Session
 from knarr.logs.query import COMPONENTS, LogQuery
 
-#: Each of them turns the command into a search.
+#: Any of these flags turns the command into a search.
 SEARCH_FLAGS: Final = (
     Flag("history", "Search the stored logs, also of pods that no longer exist.", default=False),
     Flag("grep", "Search for lines that match this regular expression (RE2)."),
@@ -117,7 +117,7 @@ def _query(session: Session, line: Line) -> LogQuery:
 
 
 def escape(text: str) -> str:
-    """For a terminal, which would obey the control characters in it."""
+    """Escape control characters, which a terminal would interpret."""
     return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
 
 

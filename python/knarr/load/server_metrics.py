@@ -25,7 +25,7 @@ Histograms = dict[Call, dict[float, float]]
 
 
 class Metrics:
-    """One look at /metrics."""
+    """One scrape of /metrics."""
 
     def __init__(self, text: str) -> None:
         wanted = next((name for name in _NAMES if f"\n{name}{{" in text), _NAMES[0])
@@ -50,7 +50,7 @@ class Metrics:
         self.histograms[Call(verb, resource, scope)][float(labels["le"])] += value
 
 
-async def look(client: HttpClient) -> Metrics | None:
+async def scrape(client: HttpClient) -> Metrics | None:
     """None if the server has no metrics, or refuses access to them."""
     try:
         return Metrics((await client.request("GET", "/metrics", timeout_seconds=10)).decode())

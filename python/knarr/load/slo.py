@@ -21,12 +21,11 @@ FAILED: Final = math.inf
 
 
 class Call(NamedTuple):
-    """A group of measurements. verb: create, update, patch, delete, get, list, watch, or start (a pod, from its
-    creation until Ready). scope: one object (resource), a namespace, or the cluster."""
+    """A group of measurements."""
 
-    verb: str
+    verb: str  # create, update, patch, delete, get, list, watch, or start (a pod, from its creation until Ready)
     resource: str
-    scope: str = "resource"
+    scope: str = "resource"  # one object (resource), a namespace, or the cluster
 
 
 def limit(call: Call) -> float | None:
@@ -54,7 +53,7 @@ class Recorder:
         )
 
     def add(self, call: Call, began: float, seconds: float) -> None:
-        """began: from time.monotonic(). seconds: FAILED if it did not succeed."""
+        """Record a latency. began: from time.monotonic(). seconds: FAILED if it did not succeed."""
         times, latencies = self._samples[call]
         times.append(began - self.began)
         latencies.append(seconds)

@@ -1,4 +1,4 @@
-"""To which requests webhooks and policies apply, and where a webhook is."""
+"""The match rules of webhooks and policies, and the client configuration of webhooks."""
 
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.json import Node
@@ -35,7 +35,7 @@ _NAMED_RULE = TypeRules(
     rules=(at("resourceNames", at("[*]", text("pathSegment")), unique()), native("admissionRule")),
 )
 
-#: To which requests a policy applies, or the binding of one.
+#: Selects the requests that a policy or its binding applies to.
 MATCH_RESOURCES = TypeRules(
     "MatchResources",
     type=f"{_GROUP}.MatchResources",

@@ -59,7 +59,8 @@ class Node(NamedTuple):
 
 
 class Pod(NamedTuple):
-    """terms: the required node affinity, which names the node of a pod that the scheduler has not bound yet."""
+    """A pod of a DaemonSet. terms: the required node affinity, which names the node of a pod that the scheduler has not
+    bound yet."""
 
     namespace: str
     name: str
@@ -94,14 +95,14 @@ class Pod(NamedTuple):
         return available_in(self.ready, self.ready_since, found.min_ready, now)
 
 
-class Choice:
+class NodeFilter:
     """Selects the nodes of a DaemonSet."""
 
     def __init__(self, found: DaemonSet) -> None:
         self._placement = Placement(daemon_spec(found.template))
 
     def wants(self, node: Node) -> tuple[bool, bool]:
-        """(whether a node without a pod gets one, whether an existing pod may stay)."""
+        """Whether the node should get a new pod, and whether an existing pod may stay."""
         placement = self._placement
         if not placement.names(node.name) or not placement.selects(node.name, node.labels):
             return False, False
@@ -110,7 +111,7 @@ class Choice:
         return False, placement.tolerates(node.taints, "NoExecute")
 
 
-def make(found: DaemonSet, digest: str, node: str) -> Object:
+def new_pod(found: DaemonSet, digest: str, node: str) -> Object:
     """The pod for a node. digest: the hash of the template, which identifies its pods."""
     pod = pod_of(found.template, controller_reference(DAEMON_SETS, found.name, found.uid))
     labels = {**(pod["metadata"].get("labels") or {}), REVISION: digest}

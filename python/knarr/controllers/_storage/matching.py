@@ -7,7 +7,7 @@ from fractions import Fraction
 from functools import cached_property
 from typing import Final
 
-from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Class, Node, Volume, volumes_naming
+from knarr.controllers._storage.rows import SELECTED_NODE, Claim, Node, StorageClass, Volume, volumes_naming
 from knarr.controllers.runtime.declare import Identity, Views
 from knarr.kits.text.quantity import amount
 
@@ -15,7 +15,7 @@ NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
 
 
 class Matcher:
-    """For one reconcile. It sorts the free volumes once, however many claims ask."""
+    """Matches claims to volumes during one reconcile. It sorts the free volumes only once."""
 
     def __init__(self, views: Views) -> None:
         self._views = views
@@ -29,7 +29,7 @@ class Matcher:
             if volume.name not in taken and _is_reserved(volume, claim)
         ]
         if reserved:
-            # A binding that has begun is finished.
+            # Prefer a volume whose binding has already begun.
             return min(reserved, key=lambda volume: (volume.phase != "Bound", not volume.claim_uid, _rank(volume)))
         return next(self.acceptable(claim, (volume for volume in self._free if volume.name not in taken)), None)
 
@@ -39,9 +39,9 @@ class Matcher:
         If the class waits for a pod, the scheduler chooses. A scheduler of an earlier release names only a node, also
         for a class that creates no volumes, and leaves the choice among that node's volumes to the binder.
         """
-        found, node = self._views[Class].get("", claim.storage_class), None
-        if found is not None and found.waits:
-            node = self._views[Node].get("", claim.says(SELECTED_NODE))
+        found, node = self._views[StorageClass].get("", claim.storage_class), None
+        if found is not None and found.waits_for_consumer:
+            node = self._views[Node].get("", claim.annotation(SELECTED_NODE))
             if node is None or found.provisioner != NO_PROVISIONER:
                 return
         selector = claim.get("selector")
@@ -53,7 +53,7 @@ class Matcher:
                 selected = {each.name for each in self._views[Identity].selected(selector, "")}
             if selected is not None and volume.name not in selected:
                 continue
-            if not mismatch(volume, claim) and (node is None or _reaches(volume, node)):
+            if not mismatch(volume, claim) and (node is None or _is_accessible_from(volume, node)):
                 yield volume
 
     @cached_property
@@ -78,7 +78,7 @@ def modes_differ(volume: Volume, claim: Claim) -> bool:
 
 
 def _is_reserved(volume: Volume, claim: Claim) -> bool:
-    """Whoever wrote the claimRef has chosen the volume, so its class and labels do not count."""
+    """Whether the volume is pre-bound to the claim. Its class and labels are then ignored."""
     is_usable = volume.deleted is None or volume.phase == "Bound"
     return (
         volume.is_for(claim) and is_usable and not _is_too_small(volume, claim) and not _incompatibility(volume, claim)
@@ -103,7 +103,7 @@ def _rank(volume: Volume) -> tuple[int, Fraction, str]:
     return len(set(volume.get("accessModes") or ())), amount(volume.get("capacity"), "storage"), volume.name
 
 
-def _reaches(volume: Volume, node: Node) -> bool:
+def _is_accessible_from(volume: Volume, node: Node) -> bool:
     from knarr.pods import Placement
 
     return Placement(volume.affinity).selects(node.name, node.labels)

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from knarr.kits.text.gofmt import plain, quoted
+from knarr.kits.text.gofmt import format_value, quoted
 from knarr.kubectl.gotemplate.functions import FUNCTIONS, MISSING, FunctionError, is_true
 
 
@@ -24,11 +24,11 @@ class Continue(Exception):
 
 @dataclass(slots=True)
 class State:
-    """What a running template knows. variables: the innermost last."""
+    """What a running template knows."""
 
     templates: Mapping[str, Sequence[Node]]
     allow_missing: bool
-    variables: list[tuple[str, Any]]
+    variables: list[tuple[str, Any]]  # the innermost last
     out: list[str] = field(default_factory=list)
 
     def run(self, nodes: Sequence[Node], dot: Any) -> None:
@@ -39,7 +39,7 @@ class State:
         del self.variables[size:]
 
     def store(self, name: str, value: Any, *, assigns: bool) -> None:
-        """assigns: the variable exists already."""
+        """Set a variable. assigns: the variable exists already."""
         if assigns:
             at = max(at for at, (known, _) in enumerate(self.variables) if known == name)
             self.variables[at] = (name, value)
@@ -132,13 +132,13 @@ class Call(Operand):
         return self.call(state, dot, [])
 
     def call(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
-        """piped: the value of the command before, as the last argument."""
+        """Evaluate the call. piped: the value of the command before, as the last argument."""
         if isinstance(self.function, Operand):
             if self.arguments or piped:
                 raise self.fail(f"can't give argument to non-function {self.function.text}")
             return self.function.value(state, dot)
         if self.function in ("and", "or"):
-            return self._first(state, dot, piped)
+            return self._short_circuit(state, dot, piped)
         arguments = [argument.value(state, dot) for argument in self.arguments]
         values = [None if value is MISSING else value for value in [*arguments, *piped]]
         try:
@@ -148,8 +148,8 @@ class Call(Operand):
         except TypeError:
             raise self.fail(f"wrong number of args for {self.function}: got {len(values)}") from None
 
-    def _first(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
-        """The arguments after the one that decides are not looked at."""
+    def _short_circuit(self, state: State, dot: Any, piped: Sequence[Any]) -> Any:
+        """Evaluate `and` or `or`, stopping at the argument that decides the result."""
         value: Any = None
         for argument in self.arguments:
             value = argument.value(state, dot)
@@ -160,11 +160,12 @@ class Call(Operand):
 
 @dataclass(slots=True)
 class Pipe(Operand):
-    """`$x := .a | printf "%s"`. declared: the variables. assigns: they exist already."""
+    """`$x := .a
+    printf "%s"`."""
 
     commands: Sequence[Call]
-    declared: Sequence[str]
-    assigns: bool
+    declared: Sequence[str]  # the variables
+    assigns: bool  # they exist already
     at: int
     text: str
 
@@ -193,17 +194,17 @@ class Action(Node):
     def run(self, state: State, dot: Any) -> None:
         value = self.pipe.value(state, dot)
         if not self.pipe.declared:
-            state.out.append("<no value>" if value is MISSING else plain(value))
+            state.out.append("<no value>" if value is MISSING else format_value(value))
 
 
 @dataclass(slots=True)
 class Branch(Node):
-    """if and with. moves_dot: the body's dot is the value."""
+    """An `if` or `with` block."""
 
     pipe: Pipe
     body: Sequence[Node]
     otherwise: Sequence[Node]
-    moves_dot: bool
+    moves_dot: bool  # the body's dot is the value
 
     def run(self, state: State, dot: Any) -> None:
         size = len(state.variables)
@@ -217,10 +218,10 @@ class Branch(Node):
 
 @dataclass(slots=True)
 class Range(Node):
-    """names: the variables for the item, or for its index and itself."""
+    """A `range` block."""
 
     pipe: Pipe
-    names: Sequence[str]
+    names: Sequence[str]  # the variables for the item, or for its index and itself
     body: Sequence[Node]
     otherwise: Sequence[Node]
 
@@ -252,12 +253,12 @@ class Range(Node):
                 return [(each, each) for each in range(value)]
         if value is MISSING:
             return []
-        raise self.pipe.fail(f"range can't iterate over {plain(value)}")
+        raise self.pipe.fail(f"range can't iterate over {format_value(value)}")
 
 
 @dataclass(slots=True)
 class Jump(Node):
-    """break and continue."""
+    """A `break` or `continue`."""
 
     error: type[Exception]
 

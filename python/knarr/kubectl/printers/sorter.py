@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple, TypeVar
 
-from knarr.client.jsonpath import JsonPath, PathError, relaxed
+from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.printers.pdqsort import pdqsorted
@@ -30,11 +30,11 @@ def sort_objects(items: list[Object], path: str) -> None:
 
 
 def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
-    """Those without the field come first."""
+    """Objects that lack the field come first."""
     if not things:
         return []
     try:
-        field = relaxed(path)
+        field = normalize_path(path)
         parsed = JsonPath(field)
         found = [parsed.find(item) for item in objects]
     except PathError as error:
@@ -46,10 +46,10 @@ def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T
 
 
 class _Key(NamedTuple):
-    """quantity: that of a text such as `500m`."""
+    """A sort key."""
 
     value: Any
-    quantity: Quantity | None
+    quantity: Quantity | None  # that of a text such as `500m`
 
 
 def _key(value: Any) -> _Key:

@@ -16,7 +16,7 @@ from knarr.kubectl.resource.builder import ALL, ALL_NAMESPACES, FIELD_SELECTOR, 
 from knarr.kubectl.resource.mutation import RECORD
 from knarr.kubectl.session import Object, Session
 
-MARK: Final = (
+METADATA_FLAGS: Final = (
     *PRINT,
     *FILES,
     SELECTOR,
@@ -33,9 +33,9 @@ MARK: Final = (
 
 
 class Changes(NamedTuple):
-    """set: new values by name."""
+    """Changes to labels or annotations."""
 
-    set: dict[str, str]
+    set: dict[str, str]  # new values by name
     remove: list[str]
 
     def applied(self, item: Object, field: str, version: str) -> Object:
@@ -46,7 +46,7 @@ class Changes(NamedTuple):
         return item | {"metadata": meta | {"resourceVersion": version} if version else meta}
 
 
-def unversioned(item: Object) -> Object:
+def without_version(item: Object) -> Object:
     """The object without its version, so that a patch from it to a versioned one always has the version."""
     return item | {"metadata": {name: value for name, value in item["metadata"].items() if name != "resourceVersion"}}
 
@@ -62,7 +62,7 @@ def split(words: Sequence[str], what: str) -> tuple[list[str], list[str]]:
 
 
 def check(flags: Flags, resources: Sequence[str], changes: Changes, what: str, file: str) -> None:
-    """file: the example in messages. Raises CommandError."""
+    """Validate the arguments. file: the example in messages. Raises CommandError."""
     if flags.list and flags.output:
         raise CommandError("--list and --output may not be specified together")
     for other in ("selector", "field-selector"):

@@ -28,7 +28,7 @@ def check(line: Line) -> None:
 
 
 def check_kind(place: Place, what: str, long: str) -> None:
-    """what, long: what the command wants of the object, for its two messages."""
+    """Check that the command supports the kind. `what` and `long` name the operation in the two error messages."""
     resource = place.served.resource
     group, kind = resource.group, resource.kind
     if kind in ("Deployment", "DaemonSet", "StatefulSet"):
@@ -129,11 +129,11 @@ def _check_strategy(item: Object) -> None:
 
 
 class Revision(NamedTuple):
-    """template: of the pods. source: the object that keeps the revision."""
+    """A revision of a workload."""
 
     number: int
-    template: Object
-    source: Object
+    template: Object  # the pod template
+    source: Object  # the object that stores the revision
 
     @property
     def cause(self) -> str:
@@ -142,7 +142,7 @@ class Revision(NamedTuple):
 
 
 def revisions(session: Session, place: Place, item: Object) -> list[Revision]:
-    """From the oldest to the newest. Raises ApiError."""
+    """The workload's revisions, oldest first. Raises ApiError."""
     resource = REPLICA_SETS if item["kind"] == "Deployment" else CONTROLLER_REVISIONS
     query = {"labelSelector": selector_text(item["spec"]["selector"])}
     found = session.get(resource.path(place.namespace), query).get("items") or []
@@ -164,7 +164,7 @@ def _is_controlled(item: Object, uid: str) -> bool:
     return any(owner.get("controller") and owner["uid"] == uid for owner in owners)
 
 
-def described(template: Object) -> str:
+def describe_template(template: Object) -> str:
     """A pod template, as `describe` shows it, but with its cells not aligned."""
     from knarr.kubectl.describe.pods import template as describe
     from knarr.kubectl.describe.text import Text
@@ -175,12 +175,12 @@ def described(template: Object) -> str:
     return "".join((line.lstrip(" ") if line.lstrip(" ").startswith("\t") else line) + "\n" for line in lines[0])
 
 
-def same(left: Object, right: Object) -> bool:
+def same_template(left: Object, right: Object) -> bool:
     """Whether two templates make the same pods. The hash of a ReplicaSet does not count."""
-    return _plain(left) == _plain(right)
+    return _normalize(left) == _normalize(right)
 
 
-def _plain(template: Object) -> Object:
+def _normalize(template: Object) -> Object:
     meta = {key: value for key, value in (template.get("metadata") or {}).items() if value}
     labels = {key: value for key, value in (meta.get("labels") or {}).items() if key != HASH}
     return template | {"metadata": meta | {"labels": labels}}

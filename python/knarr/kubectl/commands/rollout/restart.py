@@ -5,18 +5,18 @@ from __future__ import annotations
 from datetime import datetime
 
 from knarr.kubectl.command import Command
-from knarr.kubectl.commands.rollout import FLAGS, control
+from knarr.kubectl.commands.rollout import FLAGS, patch_workloads
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Session
 
 
 def _restart(session: Session, line: Line) -> None:
-    control(session, line, _change, "restarted")
+    patch_workloads(session, line, _change, "restarted")
 
 
 def _change(item: Object) -> None:
-    """A new annotation makes the template another one."""
+    """Changing an annotation of the template triggers a rollout."""
     if item["kind"] not in ("Deployment", "DaemonSet", "StatefulSet"):
         raise CommandError("restarting is not supported")
     if item["spec"].get("paused"):
