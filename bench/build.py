@@ -1,6 +1,6 @@
-"""Compares the first build of this checkout's HEAD with that of a release, and times the loop of editing and testing.
+"""Compares the first build of this checkout's HEAD with that of the last release, and times an edit.
 
-usage: python -m bench.build COMMIT      docs/compatibility.md has the commits of the releases
+usage: python -m bench.build
 
 Both are built from nothing in a temporary directory, which takes about 35 minutes of CPU time. Records the section
 `build` of the results. Only the CPU times are meaningful on a busy machine.
@@ -9,6 +9,7 @@ Both are built from nothing in a temporary directory, which takes about 35 minut
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -63,7 +64,9 @@ def measure_edits(checkout: Path) -> list[Figure]:
     return figures
 
 
-def main(commit: str) -> None:
+def main() -> None:
+    releases = (ROOT / "docs" / "compatibility.md").read_text()
+    [commit] = re.findall(rf"^\| {re.escape(RELEASE)} \| `(\w+)`", releases, re.MULTILINE)
     origin = Origin.now("python -m bench.build")
     with tempfile.TemporaryDirectory(prefix="knarr-build-") as directory:
         figures = measure_build("HEAD", KNARR, Path(directory, "head"))
@@ -74,6 +77,6 @@ def main(commit: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) != 2:
+    if len(sys.argv) > 1:
         sys.exit(__doc__)
-    main(sys.argv[1])
+    main()

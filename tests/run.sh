@@ -29,7 +29,7 @@ seed=${SEED:-1}
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$PWD/target}" PROPTEST_RNG_SEED="$seed" PYTHONHASHSEED="$seed"
 cores=$(nproc)
 [ "$cores" -le 8 ] || cores=8 # tests/support/clusters.py has ports for 16 processes
-CARGO_TEST='cargo test --release --locked -q'
+CARGO_TEST='cargo test --config build.rustc-wrapper="tests/support/rustc.sh" --release --locked -q'
 CRATES='--workspace --exclude knarr-py'
 CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warnings'
 # These modules have the golden objects, and the sources of the generated tables.
@@ -113,7 +113,7 @@ pytest() {
     python -m pytest -p timeout --timeout=900 --hypothesis-seed="$seed" --dist loadfile --no-loadscope-reorder --durations=10 "$@"
 }
 # Python's tests often wait for other processes, so the Rust tests compile meanwhile.
-compile_in_advance() { ! is_selected rust || in_advance $CARGO_TEST $CRATES --no-run; }
+compile_in_advance() { ! is_selected rust || in_advance $CARGO_TEST $CRATES --tests --no-run; }
 
 # A function that is called in a condition does not stop at the first failure, so run_* join commands with &&.
 
@@ -133,9 +133,9 @@ run_lint() {
 
 prepare_rust() {
     use_etcd
-    $CARGO_TEST $CRATES --no-run
+    $CARGO_TEST $CRATES --tests --no-run
 }
-run_rust() { cargo_test $CRATES --no-fail-fast; }
+run_rust() { cargo_test $CRATES --tests --no-fail-fast; }
 
 prepare_sim() { $CARGO_TEST -p knarr-sim --no-run; }
 run_sim() { cargo_test -p knarr-sim; }
