@@ -32,6 +32,7 @@ pub mod proxy;
 pub mod query;
 pub mod readiness;
 pub mod request_info;
+mod request_metrics;
 mod review;
 mod route;
 mod serve;

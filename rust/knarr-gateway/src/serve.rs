@@ -34,7 +34,6 @@ use crate::limits::account::{Account, run_fairly};
 use crate::limits::clients::{self, Client};
 use crate::limits::offload;
 use crate::limits::stream_usage;
-use crate::metrics::Labels;
 use crate::proxy;
 use crate::request_info::{RequestInfo, ResourcePath};
 use crate::route::{self, Route};
@@ -124,42 +123,6 @@ impl Gateway {
             info.alias = self.cold.alias(method.as_str(), &info);
         }
         info
-    }
-
-    fn record_metrics(&self, method: &Method, info: &RequestInfo<'_>, response: &Reply, took: Duration) {
-        let code = response.status().as_u16();
-        let nothing = ResourcePath::default();
-        let found = info.resource.as_ref().unwrap_or(&nothing);
-        // Labels name only what the server serves, and unauthenticated clients choose none.
-        let registry = self.machinery.registry();
-        let kind = registry.find(&found.group, &found.version, &found.resource).filter(|_| code != 401);
-        let known = kind.is_some_and(|kind| {
-            found.subresource.is_empty() || kind.compiled.subresource(&found.subresource).is_some()
-        });
-        let found = if known { found } else { &nothing };
-        let verb = match info.verb {
-            "list" => "LIST",
-            "watch" => "WATCH",
-            "deletecollection" => "DELETECOLLECTION",
-            "" => "other",
-            _ => method.as_str(),
-        };
-        let scope = match (info.resource.is_some(), found.name.is_empty(), found.namespace.is_empty()) {
-            (false, _, _) => "",
-            (_, false, _) => "resource",
-            (_, true, false) => "namespace",
-            (_, true, true) => "cluster",
-        };
-        let labels = Labels {
-            verb,
-            group: &found.group,
-            version: &found.version,
-            resource: &found.resource,
-            subresource: &found.subresource,
-            scope,
-            code,
-        };
-        self.metrics.record_request(labels, took, reply::is_terminated(response));
     }
 
     /// Authorization uses this member's own state. A refusal counts only if that state is current, because another

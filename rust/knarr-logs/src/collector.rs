@@ -17,7 +17,7 @@ use crate::line::{Source, Span, now};
 use crate::losses::{Losses, Reason};
 use crate::record::Format;
 use crate::segment::{LoadResult, Preamble, Segment, SegmentId};
-use crate::tail::{ReadMode, Phase, Tail};
+use crate::tail::{Phase, ReadMode, Tail};
 use crate::writer::Writer;
 
 /// A segment is at most this part of the store, so that retention removes little at a time.

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::block::{Batch, Decoder, Encoder, BlockPosition};
+use crate::block::{Batch, BlockPosition, Decoder, Encoder};
 use crate::cursor::Cursor;
 use crate::files::{read_at, replace};
 use crate::line::Source;

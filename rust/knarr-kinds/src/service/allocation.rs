@@ -309,7 +309,7 @@ impl Allocation<'_> {
         }
         // The built-in load balancer listens on the nodes. If its port is also its node port, no other Service gets it.
         let listens_on_nodes =
-            kind_of(service) == "LoadBalancer" && service.str_at(&["spec", "loadBalancerClass"]).is_empty();
+            service_type(service) == "LoadBalancer" && service.str_at(&["spec", "loadBalancerClass"]).is_empty();
         // Ports with the same number and different protocols share a node port, just like they share an address.
         let number = |port: &Value| port.get("port").and_then(Value::as_i64);
         let protocol = |port: &Value| port.str_at(&["protocol"]).to_owned();
