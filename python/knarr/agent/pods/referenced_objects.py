@@ -181,7 +181,7 @@ class Objects:
         watched = self._watched[key]
         self._hold(key, None)
         if item is not None:  # managed fields and the last applied configuration are larger than the data
-            item["metadata"] = {"namespace": key[1], "name": key[2]}
+            item = item | {"metadata": {"namespace": key[1], "name": key[2]}}
         watched.size = 0 if item is None else _memory_bytes(item)
         if not self._limit_error(key):
             self._hold(key, item)
