@@ -9,7 +9,7 @@ from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.kubectl.command import Command
-from knarr.kubectl.describe.describing import describe, in_supported_version
+from knarr.kubectl.describe.describing import describe, readable
 from knarr.kubectl.describe.pods import events_of_missing
 from knarr.kubectl.errors import CommandError, raise_all, text
 from knarr.kubectl.flags import Flag, Line
@@ -43,7 +43,7 @@ def _describe(session: Session, line: Line) -> None:
 
 def _descriptions(session: Session, line: Line, target: Place | Item) -> list[Callable[[], str]]:
     """One function per object that returns its description, or raises that object's error."""
-    place = in_supported_version(session, target.place if isinstance(target, Item) else target)
+    place = readable(session, target.place if isinstance(target, Item) else target)
     try:
         return [partial(_describe_item, session, item) for item in fetch(session, place, line.flags)]
     except NotFound as error:

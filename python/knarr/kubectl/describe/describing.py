@@ -17,7 +17,7 @@ _FILES = (access, network, nodes, pods, policies, scaling, settings, storage, wo
 _GENERIC = Description(generic, (), events)
 
 
-def in_supported_version(session: Session, place: Place) -> Place:
+def readable(session: Session, place: Place) -> Place:
     """The same place in the version of the API that the description is written for."""
     resource = place.served.resource
     known = KINDS.get((resource.group, resource.kind), _GENERIC)
@@ -29,7 +29,7 @@ def in_supported_version(session: Session, place: Place) -> Place:
 
 
 def describe(session: Session, place: Place, item: Object, *, with_events: bool = True, chunk: int = 0) -> str:
-    """Describe an object. `place` comes from `in_supported_version`, and `chunk` is the page size of lists. Raises
+    """Describe an object. `place` comes from `readable`, and `chunk` is the page size of lists. Raises
     ApiError and CommandError."""
     resource = place.served.resource
     known = KINDS.get((resource.group, resource.kind), _GENERIC)
@@ -42,4 +42,4 @@ def describe(session: Session, place: Place, item: Object, *, with_events: bool 
     return str(text)
 
 
-__all__ = ["describe", "in_supported_version"]
+__all__ = ["describe", "readable"]
