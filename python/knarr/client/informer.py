@@ -306,21 +306,24 @@ class _ParsingSink(ABC):
         revision = ""
         for line in map(bytes, filter(None, lines)):
             if self._large_events is None or (event := decode_header(line)) is None:
-                event = self._apply_line(line)
-            elif event["type"] == "DELETED":
+                revision = self._apply_line(line)
+                continue
+            revision = event["object"]["metadata"]["resourceVersion"]
+            if event["type"] == "DELETED":
                 self._apply(event)
             else:
                 self._large_events.put(*_key(event["object"]), line)
-            revision = event["object"]["metadata"]["resourceVersion"]
         return revision
 
-    def _apply_line(self, line: bytes) -> Object:
+    def _apply_line(self, line: bytes) -> str:
+        """Returns the event's revision. It is read first, because a handler may change the object."""
         event: Object = self._decoder.decode(line.decode())
         if event["type"] == "ERROR":
             raise of_status(event["object"])
+        revision: str = event["object"]["metadata"]["resourceVersion"]
         if event["type"] != "BOOKMARK":
             self._apply(event)
-        return event
+        return revision
 
     def _apply(self, event: Object) -> None:
         item = event["object"]

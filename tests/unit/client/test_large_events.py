@@ -80,3 +80,8 @@ async def test_the_server_writes_fields_in_the_order_that_the_sink_expects() -> 
             assert informer._ITEMS_START.match((await client.request("GET", PODS.path("default"))).decode())
             header = decode_header(await anext(lines(client.stream(PODS.path("default"), params={"watch": "true"}))))
     assert header and header["object"]["metadata"]["name"] == created["metadata"]["name"]
+
+
+def test_a_handler_that_changes_its_object_does_not_lose_the_revision() -> None:
+    sink = informer.VersionSink(lambda _key, item: item.clear() if item else None)
+    assert sink.chunk(event("ADDED", "a", "small", 7, size=1)) == "7"
