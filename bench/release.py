@@ -20,15 +20,15 @@ from tests.support.sides import Knarr
 ROUNDS = 3
 
 
-def release(commit: str = RELEASE) -> Path:
+def release(number: str = RELEASE) -> Path:
     """Its `knarr`, which is built the first time."""
-    command: list[str | Path] = ["sh", ROOT / "tests/programs/release.sh", commit]
+    command: list[str | Path] = ["sh", ROOT / "tests/programs/release.sh", number]
     return Path(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
 
 
-def compile_python(commit: str) -> None:
+def compile_python(number: str) -> None:
     """Of this checkout and of a release."""
-    for checkout in (ROOT, release(commit).parents[2]):
+    for checkout in (ROOT, release(number).parents[2]):
         compileall.compile_dir(checkout / "python" / "knarr", quiet=1)
 
 

@@ -6,12 +6,11 @@ import re
 from collections.abc import Sequence
 
 from bench.harness.results import (
-    FIRST_RELEASE,
     KNARR,
     KOPF,
     KUBECTL,
     KUBERNETES,
-    RELEASE,
+    RELEASES,
     VICTORIALOGS,
     Figure,
     Origin,
@@ -20,7 +19,7 @@ from bench.harness.results import (
 )
 
 MISSING = "-"
-PEERS = (FIRST_RELEASE, RELEASE, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
+PEERS = (*RELEASES, KUBERNETES, VICTORIALOGS, KOPF, KUBECTL)
 
 
 def number(value: float | None) -> str:
@@ -35,7 +34,7 @@ def ratio(figure: Figure, name: str = KUBERNETES) -> str:
     peer, knarr = figure.values.get(name), figure.values.get(KNARR)
     if not peer or not knarr:
         return MISSING
-    if name in (FIRST_RELEASE, RELEASE):
+    if name in RELEASES:
         return f"{knarr / peer:.2f}"
     return f"x{knarr / peer:.1f}" if knarr >= peer else f"1/{peer / knarr:.1f}"
 

@@ -18,7 +18,8 @@ from tests.support.programs import Unavailable as Unavailable
 
 FILE = Path(__file__).parents[1] / "results.json"
 KUBECTL, VICTORIALOGS, KOPF = "kubectl", "VictoriaLogs", "kopf"
-FIRST_RELEASE, RELEASE = "7eed594", "5ec7ced"  # RELEASE is the last one
+RELEASES = ("0.1", "0.2", "0.3")
+FIRST_RELEASE, RELEASE = RELEASES[0], RELEASES[-1]
 
 
 @dataclass(frozen=True)
