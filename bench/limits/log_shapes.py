@@ -15,7 +15,7 @@ from knarr.agent import AgentConfig
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.pods.podspec import log_dir_name
 from knarr.agent.runtime import ContainerState
-from knarr.agent.server.logs import normal_time
+from knarr.agent.server.logs import format_cri_time
 from knarr.logs.query import LogQuery
 from knarr.logs.settings import LogSettings
 
@@ -110,7 +110,7 @@ def append(path: Path, data: bytes) -> None:
 
 
 def records(tag: str, texts: Iterable[str], seconds_ago: int = 0) -> bytes:
-    stamp = normal_time(time.time() - seconds_ago)
+    stamp = format_cri_time(time.time() - seconds_ago)
     return "".join(f"{stamp} stdout {tag} {text}\n" for text in texts).encode()
 
 

@@ -15,14 +15,14 @@ from typing import Any
 
 from knarr.agent import AgentConfig
 from knarr.agent.events import NodeRecorder
-from knarr.agent.images.pull import Images
+from knarr.agent.images.pull import ImagePuller
 from knarr.agent.local_volumes import LocalVolumes
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.pods.admission import admit
 from knarr.agent.pods.pleg import Pleg
 from knarr.agent.pods.podspec import NodeFacts
-from knarr.agent.pods.referenced_objects import Objects, Tokens
-from knarr.agent.pods.shared import Shared
+from knarr.agent.pods.referenced_objects import ObjectCache, TokenCache
+from knarr.agent.pods.shared import WorkerContext
 from knarr.agent.pods.status import Host
 from knarr.agent.pods.worker import PodWorker
 from knarr.agent.pools import Pools
@@ -81,7 +81,7 @@ class Runtime(HollowRuntime):
 
 
 class Worker(PodWorker):
-    def __init__(self, shared: Shared, pod: Object) -> None:
+    def __init__(self, shared: WorkerContext, pod: Object) -> None:
         super().__init__(shared, pod)
         self._idle = asyncio.Event()
 
@@ -104,13 +104,13 @@ async def _live(life: Life, text: bytes, api: Any, directory: Path) -> None:
     runtime, pools = Runtime(), Pools()
     pools.loop_seconds = FairRate(math.inf, 0)  # pauses cost no CPU time
     facts = NodeFacts("i", "n", ("127.0.0.1",), 64 << 30, directory / "pods", directory / "logs")
-    shared = Shared(
+    shared = WorkerContext(
         runtime=runtime,
         client=api,
         recorder=NodeRecorder(api, "n"),
-        images=Images(runtime),
-        objects=Objects(api, lambda _: worker.objects_changed(), pools),
-        tokens=Tokens(api),
+        images=ImagePuller(runtime),
+        objects=ObjectCache(api, lambda _: worker.objects_changed(), pools),
+        tokens=TokenCache(api),
         cgroups=None,
         host=Host(facts.ips),
         facts=lambda: facts,

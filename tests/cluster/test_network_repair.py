@@ -181,7 +181,7 @@ def test_dns_works_beside_a_wildcard_server_and_is_restored(nft: Nft, tmp_path: 
             shell(damage)
             server.configure()
             assert "10.96.0.5" in shell(f"busybox nslookup -type=a web.d.svc.cluster.local {DNS}")
-    assert claim.marked() == claim.Mark("id", "/data")
+    assert claim.read_mark() == claim.Mark("id", "/data")
 
 
 def socket_behind(link: str, network: str, kind: socket.SocketKind) -> socket.socket:

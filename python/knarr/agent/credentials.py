@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from .errors import AgentError
-from .pods.referenced_objects import Tokens
+from .pods.referenced_objects import TokenCache
 from .pods.worker import PodWorker
 from .server.dispatch import NodeApi
 from .volumes.projected import TOKEN_SECONDS
@@ -20,7 +20,7 @@ PODS_SHOWN_MAX = 5
 class Credentials:
     """The certificates of the node's server, and the tokens of its pods. workers: by uid."""
 
-    def __init__(self, api: NodeApi, tokens: Tokens, workers: Mapping[str, PodWorker]) -> None:
+    def __init__(self, api: NodeApi, tokens: TokenCache, workers: Mapping[str, PodWorker]) -> None:
         self._tokens, self._workers = tokens, workers
         self.reload, self.revoke = api.reload, api.revoke
 

@@ -25,7 +25,7 @@ from .host import cni, kubelet_directories, netns
 from .host.cgroups import Cgroups
 from .host.pid_shares import PidShares
 from .host.resolv_conf import read_resolv_conf
-from .images.pull import Images
+from .images.pull import ImagePuller
 from .images.registries import Registries
 from .local_volumes import LocalVolumes
 from .log_store.collector import LogCollector
@@ -46,9 +46,9 @@ from .pods.env import LINKED_FIELDS, linked_fields
 from .pods.manager import PodManager
 from .pods.pleg import Pleg
 from .pods.podspec import NodeFacts
-from .pods.referenced_objects import Objects, Tokens
+from .pods.referenced_objects import ObjectCache, TokenCache
 from .pods.resize import check_resize
-from .pods.shared import Shared
+from .pods.shared import WorkerContext
 from .pods.status import Host
 from .pods.table import PodTable
 from .pods.worker import PodWorker
@@ -81,9 +81,9 @@ class Parts:
     pleg: Pleg
     pods: PodManager
     workers: Mapping[str, PodWorker]
-    shared: Shared
-    objects: Objects
-    tokens: Tokens
+    shared: WorkerContext
+    objects: ObjectCache
+    tokens: TokenCache
     qos: QosGroups | None
     keeper: Housekeeper
     pod_cidrs: PodCidrs
@@ -141,7 +141,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
         await qos.prepare()
         pid_shares = PidShares(cgroups, lambda: for_pods()["pid"], config.pod_max_pids, lambda: table.cgroups(facts()))
     pools, services = Pools(node.machine.memory, config.max_pods), ObjectSink(keep=linked_fields)
-    closing((objects := Objects(FairClient(connection, share=8), table.objects_changed, pools)).close)
+    closing((objects := ObjectCache(FairClient(connection, share=8), table.objects_changed, pools)).close)
     closing((csi := CsiManager(client, name, kubelet_directories.root(config), config.pods_dir)).close)
     on_change = partial(asyncio.get_running_loop().call_soon_threadsafe, volumes_changed.set)
     volumes = LocalVolumes(config.data_dir, config.volumes_path, on_change=on_change)
@@ -155,13 +155,13 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
 
     orphans = OrphanRemover(runtime, logs, csi, cgroups, facts, node, table, tasks)
     pleg = Pleg(runtime, instance_id(config), lambda: table.workers, orphans.remove_if_unknown)
-    shared = Shared(
+    shared = WorkerContext(
         runtime=runtime,
         client=client,
         recorder=recorder,
-        images=Images(runtime, registries=registries),
+        images=ImagePuller(runtime, registries=registries),
         objects=objects,
-        tokens=Tokens(client),
+        tokens=TokenCache(client),
         cgroups=cgroups,
         pid_shares=pid_shares,
         host=Host((config.node_ip,), info.name),

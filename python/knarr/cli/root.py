@@ -61,8 +61,8 @@ def complete(words: list[str], current: str) -> None:
     """Print what may follow one of knarr's own commands, in the format of kubectl's completion."""
     from click.shell_completion import ShellComplete
 
-    from knarr.kubectl.completion import written
+    from knarr.kubectl.completion import format_candidates
 
     items = ShellComplete(root, {}, "knarr", "").get_completions(words, current)
     plain = [(item.value, (item.help or "").partition("\n")[0]) for item in items if item.type == "plain"]
-    print(written(plain, files=not plain))
+    print(format_candidates(plain, files=not plain))

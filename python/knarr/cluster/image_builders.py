@@ -14,7 +14,7 @@ import tempfile
 from collections.abc import Sequence
 from pathlib import Path
 
-from knarr.agent.daemons.docker import answering
+from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.errors import AgentError
 from knarr.agent.images.store import DockerStore
 from knarr.agent.runtime.docker.engine import SOCKET, Engine
@@ -47,7 +47,7 @@ def load_from_docker(config: Config, name: str, nodes: Sequence[str], say: Say) 
 
 
 async def _save(where: str, name: str, archive: Path) -> None:
-    await answering(where, DOCKER_SECONDS)
+    await wait_for_engine(where, DOCKER_SECONDS)
     store = DockerStore(Engine(where))
     try:
         await store.image_id(name)  # This raises a clear error if the image does not exist.
@@ -81,7 +81,7 @@ def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say
 
 def _docker_responds(where: str) -> bool:
     try:
-        asyncio.run(answering(where, seconds=0.0))
+        asyncio.run(wait_for_engine(where, seconds=0.0))
     except AgentError:
         return False
     return True

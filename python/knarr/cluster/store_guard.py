@@ -133,9 +133,9 @@ def check(config: Config) -> None:
 
 
 def duplicate_error(name: str, address: str) -> Refusal:
-    from knarr.agent.node.duplicate import copy_error
+    from knarr.agent.node.duplicate import duplicate_node_error
 
-    error = copy_error(name, address)
+    error = duplicate_node_error(name, address)
     return Refusal(error.message, error.hint)
 
 

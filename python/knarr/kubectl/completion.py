@@ -144,6 +144,6 @@ def _entries(session: Session, section: str) -> Candidates:
     return [(name, "") for name in sorted(Kubeconfigs(session).sections[section])]
 
 
-def written(found: Candidates, *, files: bool) -> str:
+def format_candidates(found: Candidates, *, files: bool) -> str:
     lines = [f"{word}\t{about}" if about else word for word, about in found]
     return "\n".join([*lines, ":0" if files else ":4"])

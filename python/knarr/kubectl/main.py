@@ -166,7 +166,7 @@ def _pop_command(arguments: list[str]) -> tuple[list[str], Command | None, Modul
 
 def _complete(arguments: list[str], program: str, fallback: Fallback, others: Mapping[str, str]) -> None:
     """Print what may follow. The last word is not complete yet."""
-    from knarr.kubectl.completion import complete, written
+    from knarr.kubectl.completion import complete, format_candidates
 
     *before, current = arguments or [""]
     path, command, package = _pop_command(before)
@@ -178,7 +178,7 @@ def _complete(arguments: list[str], program: str, fallback: Fallback, others: Ma
         found = [(name, known[name]) for name in sorted(known) if name.startswith(current)]
     if not found:
         found, files = complete([*before, current], path, flags, lambda line: Session(line.flags, program, fallback))
-    print(written(found, files=files))
+    print(format_candidates(found, files=files))
 
 
 def _summary(package: ModuleType, name: str) -> str:

@@ -23,7 +23,7 @@ _CPU_SATURATION: Final = 0.95  # of all cores
 _LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
 
 
-def is_here(connection: Connection, proc: Path = Path("/proc")) -> bool:
+def is_local(connection: Connection, proc: Path = Path("/proc")) -> bool:
     """Whether all of its servers are on this machine or in one of its network namespaces."""
     if connection.proxy:
         return False

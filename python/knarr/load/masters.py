@@ -11,7 +11,7 @@ from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.api.masters import addresses, api_address
-from knarr.load.host import is_here
+from knarr.load.host import is_local
 from knarr.load.leader import members
 
 _SLICE: Final = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices/kubernetes"
@@ -23,7 +23,7 @@ async def with_all_masters(client: HttpClient, connection: Connection, elsewhere
     elsewhere: include masters on other machines."""
     listed = await _list_masters(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]
-    allowed = [master for master in each if elsewhere or is_here(master)]
+    allowed = [master for master in each if elsewhere or is_local(master)]
     working = await asyncio.gather(*map(_responds, allowed))
     servers = tuple(master.servers[0] for master, works in zip(allowed, working, strict=True) if works)
     return replace(connection, servers=servers) if len(servers) > 1 else connection

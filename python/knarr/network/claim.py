@@ -105,14 +105,14 @@ def is_ours(found: NamespaceState, node: str, bridge: str) -> bool:
     return mark.node == node and found.data
 
 
-def marked() -> Mark | None:
+def read_mark() -> Mark | None:
     """The mark in the current thread's namespace."""
     return next((Mark.parse(str(link.get("ifalias", ""))) for link in links("show", "dev", LINK)), None)
 
 
 def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceState:
     """The state of the current thread's namespace."""
-    mark = marked()
+    mark = read_mark()
     return NamespaceState(
         mark,
         bound=is_bound(),
@@ -129,7 +129,7 @@ def is_bound() -> bool:
     return any(row.endswith(f" @{SOCKET}") for row in rows)
 
 
-def refuse(node: str, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]) -> None:
+def check_available(node: str, bridge: str, holds_cluster: Callable[[str], bool], clear: Callable[[], None]) -> None:
     """Check, before anything is created, that this node may use the current thread's namespace.
 
     holds_cluster(directory): whether it contains a cluster's data. clear(): remove leftovers that belong to nobody.
@@ -169,6 +169,6 @@ def hold_socket() -> Iterator[None]:
                 if error.errno != errno.EADDRINUSE:
                     raise
             if time.monotonic() > end:
-                is_ours(NamespaceState(marked(), bound=True), "", "")
+                is_ours(NamespaceState(read_mark(), bound=True), "", "")
             time.sleep(0.05)
         yield

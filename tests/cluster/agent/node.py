@@ -213,10 +213,10 @@ class TestNode:
         return str(await until(check))
 
     async def logs(self, pod: str, container: str = "c0", **query: str) -> str:
-        from knarr.agent.server.handlers import Chunks
+        from knarr.agent.server.handlers import StreamResponse
 
         assert self.agent is not None
         flat = {k: [v] for k, v in query.items()}
         answer = await self.agent.handlers.handle("GET", f"/containerLogs/default/{pod}/{container}", flat)
-        assert isinstance(answer, Chunks), answer
+        assert isinstance(answer, StreamResponse), answer
         return b"".join([chunk async for chunk in answer.chunks]).decode()

@@ -82,11 +82,11 @@ async def test_addresses_are_freed_after_a_power_cut_and_a_prune(tmp_path: Path)
 
 async def test_no_docker_is_one_clear_line(tmp_path: Path) -> None:
     from knarr.agent import preflight
-    from knarr.agent.daemons.docker import answering
+    from knarr.agent.daemons.docker import wait_for_engine
 
     endpoint = f"unix://{tmp_path}/docker.sock"
     with pytest.raises(AgentError, match=f"no Docker Engine responds on {endpoint}") as caught:
-        await answering(endpoint, 0.1)
+        await wait_for_engine(endpoint, 0.1)
     assert "apt-get install docker.io" in caught.value.hint
     told = await asyncio.to_thread(preflight, None, endpoint)
     assert told == (caught.value.message, caught.value.hint)

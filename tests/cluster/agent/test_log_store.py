@@ -9,7 +9,7 @@ import json
 import pytest
 from knarr.agent.daemons.containerd import Containerd
 from knarr.agent.node.teardown import drain_and_remove
-from knarr.agent.server.handlers import Chunks
+from knarr.agent.server.handlers import StreamResponse
 from knarr.logs.settings import LogSettings
 
 from tests.cluster.agent.node import NODE, TestNode, config_for, own_containerd
@@ -34,7 +34,7 @@ def shell(text):
 
 async def search(node, **params):
     response = await node.agent.handlers.handle("GET", "/logSearch", {name: [text] for name, text in params.items()})
-    assert isinstance(response, Chunks), response
+    assert isinstance(response, StreamResponse), response
     body = b"".join([chunk async for chunk in response.chunks])
     *records, end = (json.loads(line) for line in body.split(b"\n") if line)
     assert end == {"end": True}

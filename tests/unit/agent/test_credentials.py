@@ -10,7 +10,7 @@ from unittest.mock import Mock
 
 import pytest
 from knarr.agent import AgentError, credentials
-from knarr.agent.pods.referenced_objects import Tokens
+from knarr.agent.pods.referenced_objects import TokenCache
 from knarr.client import ApiError
 
 VOLUME = {"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "token"}}]}}
@@ -36,7 +36,7 @@ def worker(name: str) -> SimpleNamespace:
 async def test_a_pod_counts_only_when_its_volume_has_a_token_of_the_new_key(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "WRITE_SECONDS_MAX", -1)
     server, early, late = Server(), worker("early"), worker("late")
-    tokens = Tokens(server)
+    tokens = TokenCache(server)
     subject = credentials.Credentials(Mock(), tokens, {"early": early, "late": late})
     old = await tokens.get(early.pod, "", 3600)
     server.key_id = "new"

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.local_volumes import LocalVolumes, Record
-from knarr.agent.node.pressure import CRITICAL_PRIORITY, Seen
+from knarr.agent.node.pressure import CRITICAL_PRIORITY, Observation
 from knarr.agent.runtime import Image
 
 from tests.cluster.agent.node import NODE, TestNode
@@ -19,7 +19,7 @@ KIB = 1 << 10
 @pytest.fixture
 async def node(tmp_path, monkeypatch, request):
     monkeypatch.setattr(
-        "knarr.agent.node.housekeeping.measure_filesystem", lambda _: (Seen(0, 4000 * KIB), Seen(0, 200))
+        "knarr.agent.node.housekeeping.measure_filesystem", lambda _: (Observation(0, 4000 * KIB), Observation(0, 200))
     )
     monkeypatch.setattr("knarr.agent.node.housekeeping.SCAN_WAIT_SECONDS", 120)
     signal = getattr(request, "param", "nodefs.available")

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.daemons.docker import answering
+from knarr.agent.daemons.docker import wait_for_engine
 from knarr.agent.runtime import (
     ContainerSpec,
     ContainerState,
@@ -115,7 +115,7 @@ async def fake_engine(directory: Path, body: bytes) -> asyncio.Server:
 async def test_a_docker_that_is_too_old_is_named(tmp_path: Path) -> None:
     async with await fake_engine(tmp_path, b'{"Version": "19.03.15", "ApiVersion": "1.40", "MinAPIVersion": "1.12"}'):
         with pytest.raises(AgentError, match=r"Docker 19\.03\.15 is too old: 20\.10 or later is needed"):
-            await answering(f"unix://{tmp_path}/docker.sock")
+            await wait_for_engine(f"unix://{tmp_path}/docker.sock")
 
 
 @pytest.mark.parametrize("field", [b'"error": "denied"', b'"errorDetail": {"message": "denied"}'])

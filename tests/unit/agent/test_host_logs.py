@@ -6,7 +6,7 @@ from unittest.mock import AsyncMock
 import pytest
 from knarr.agent.pods.podspec import NodeFacts
 from knarr.agent.server import host_logs
-from knarr.agent.server.handlers import Chunks, Handlers
+from knarr.agent.server.handlers import Handlers, StreamResponse
 
 
 @pytest.fixture
@@ -25,7 +25,7 @@ def get(tmp_path, monkeypatch):
 
     async def request(path):
         response = await handlers.handle("GET", path, {})
-        if isinstance(response, Chunks):
+        if isinstance(response, StreamResponse):
             return 200, b"".join([chunk async for chunk in response.chunks])
         return response.code, response.body
 

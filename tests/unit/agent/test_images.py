@@ -8,7 +8,7 @@ import json
 from typing import Any, cast
 
 import pytest
-from knarr.agent.images.pull import ImageError, Images
+from knarr.agent.images.pull import ImageError, ImagePuller
 from knarr.agent.images.pull_secrets import credentials
 from knarr.agent.runtime import Image, Runtime, RuntimeCallError
 from knarr.kits.shares import TENANT
@@ -44,7 +44,7 @@ def secret_with(document: object) -> dict[str, Any]:
 
 async def test_pods_share_a_pull_only_with_the_same_logins() -> None:
     registry = Registry()
-    images = Images(cast(Runtime, registry))
+    images = ImagePuller(cast(Runtime, registry))
 
     async def pull(uid: str, *secrets: dict[str, Any]) -> str:
         found, _ = await images.ensure(uid, {"image": IMAGE}, cast(Any, None), secrets, lambda *_: None)
@@ -107,7 +107,7 @@ async def test_stalled_pulls_hold_up_only_their_own_namespace():
         return await images.ensure(f"{namespace}-{number}", {"image": f"web:{number}"}, None, [], lambda *_: None)
 
     registry.pull_image = pull_image
-    images = Images(registry)
+    images = ImagePuller(registry)
     noisy = [asyncio.create_task(pull("noisy", number)) for number in range(100)]
     assert await asyncio.create_task(pull("other", 99)) == ("sha256:1", None)
     assert len(stalled) == 16
@@ -124,7 +124,7 @@ async def test_a_pull_is_cancelled_when_its_last_pod_is_gone():
         await asyncio.Event().wait()
 
     registry.pull_image = never_ends
-    images = Images(registry)
+    images = ImagePuller(registry)
     pods = [asyncio.create_task(images.ensure(uid, {"image": IMAGE}, None, [], lambda *_: None)) for uid in "ab"]
     for _ in range(10):
         await asyncio.sleep(0)
@@ -147,7 +147,7 @@ async def test_a_pull_is_cancelled_when_its_last_pod_is_gone():
 async def test_pull_secrets_beyond_a_limit_fail_the_pull(secrets, message):
     registry = Registry()
     with pytest.raises(ImageError, match=message):
-        await Images(registry).ensure("a", {"image": IMAGE}, None, secrets, lambda *_: None)
+        await ImagePuller(registry).ensure("a", {"image": IMAGE}, None, secrets, lambda *_: None)
     assert registry.pulls == 0
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from google.protobuf.message import Message
 from knarr.agent.host import mounts
-from knarr.agent.images.pull import Images
+from knarr.agent.images.pull import ImagePuller
 from knarr.agent.pods import isolation, resize, step
 from knarr.agent.pods.admission import admit
 from knarr.agent.pods.container_start import ContainerStarter, StartFailed
@@ -215,7 +215,7 @@ async def start(name, directory, kernel):
     if "sandbox" not in expected:
         return
     runtime = RecordingRuntime()
-    starter = ContainerStarter(runtime, Images(runtime), volumes, Pools())
+    starter = ContainerStarter(runtime, ImagePuller(runtime), volumes, Pools())
     starter.prepare_pod(pod, facts)
     box = starter.sandbox_request(pod, facts, 0)
     yield "sandbox request", expected["sandbox"]["request"], constant(as_json(sandbox_config(box)))

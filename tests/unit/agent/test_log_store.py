@@ -20,9 +20,9 @@ from knarr.agent.log_store.budget import budget
 from knarr.agent.log_store.collector import LogCollector
 from knarr.agent.log_store.search import LogSearches, TooManySearches
 from knarr.agent.log_store.sources import owners
-from knarr.agent.node.pressure import THRESHOLDS, Seen
+from knarr.agent.node.pressure import THRESHOLDS, Observation
 from knarr.agent.runtime import ContainerState
-from knarr.agent.server.logs import normal_time
+from knarr.agent.server.logs import format_cri_time
 from knarr.logs.query import LogQuery
 from knarr.logs.settings import LogSettings
 
@@ -54,7 +54,7 @@ def test_the_workload_follows_from_the_name_of_the_controller(kind, name, expect
     [(0, 50 * GIB, 2 * GIB), (0, 17 * GIB, GIB), (2 * GIB, 15 * GIB, GIB), (2 * GIB, GIB, 16 << 20)],
 )
 def test_the_store_shrinks_before_the_disk_reaches_an_eviction_threshold(used, available, expected):
-    assert budget(2 * GIB, used, Seen(available, 100 * GIB), THRESHOLDS) == expected
+    assert budget(2 * GIB, used, Observation(available, 100 * GIB), THRESHOLDS) == expected
 
 
 def config(tmp_path, logs):
@@ -76,7 +76,7 @@ def write(tmp_path, *lines):
     path = tmp_path / "agent/logs/shop_web_u/app/0.log"
     path.parent.mkdir(parents=True, exist_ok=True)
     with path.open("a") as file:
-        file.writelines(f"{normal_time(time.time())} stdout F {line}\n" for line in lines)
+        file.writelines(f"{format_cri_time(time.time())} stdout F {line}\n" for line in lines)
 
 
 async def test_a_store_that_cannot_open_stops_no_pod_and_catches_up_later(collector, tmp_path):

@@ -9,11 +9,11 @@ import pytest
 from knarr.agent.images import garbage_collection
 from knarr.agent.images.garbage_collection import ImageRecord
 from knarr.agent.node import pressure
-from knarr.agent.node.pressure import MEMORY, PIDS, THRESHOLDS, Pressures, Seen, Usage
+from knarr.agent.node.pressure import MEMORY, PIDS, THRESHOLDS, Observation, Pressures, Usage
 from knarr.agent.runtime import Image
 
 MI = 1 << 20
-ROOMY = {signal: Seen(900, 1000) for signal in THRESHOLDS} | {MEMORY: Seen(900 * MI, 1000 * MI)}
+ROOMY = {signal: Observation(900, 1000) for signal in THRESHOLDS} | {MEMORY: Observation(900 * MI, 1000 * MI)}
 
 
 def pod(name: str, priority: int = 0, **resources: Any) -> dict[str, Any]:
@@ -25,13 +25,13 @@ def pod(name: str, priority: int = 0, **resources: Any) -> dict[str, Any]:
     ("seen", "expected"),
     [
         ({}, []),
-        ({MEMORY: Seen(99 * MI, 1000 * MI)}, [MEMORY]),
-        ({MEMORY: Seen(100 * MI, 1000 * MI)}, []),
-        ({"imagefs.available": Seen(149, 1000)}, ["imagefs.available"]),
-        ({"nodefs.available": Seen(99, 1000), MEMORY: Seen(0, 1000 * MI)}, [MEMORY, "nodefs.available"]),
+        ({MEMORY: Observation(99 * MI, 1000 * MI)}, [MEMORY]),
+        ({MEMORY: Observation(100 * MI, 1000 * MI)}, []),
+        ({"imagefs.available": Observation(149, 1000)}, ["imagefs.available"]),
+        ({"nodefs.available": Observation(99, 1000), MEMORY: Observation(0, 1000 * MI)}, [MEMORY, "nodefs.available"]),
     ],
 )
-def test_which_thresholds_are_met(seen: dict[str, Seen], expected: list[str]) -> None:
+def test_which_thresholds_are_met(seen: dict[str, Observation], expected: list[str]) -> None:
     assert pressure.signals_below_threshold(THRESHOLDS, ROOMY | seen) == expected
 
 
@@ -62,7 +62,7 @@ def test_the_order_in_which_pods_go() -> None:
 
 def test_the_words_of_an_eviction() -> None:
     usage = Usage(pod("p", requests={"memory": "10Mi"}), {"c": 20 * MI})
-    assert pressure.eviction_message(MEMORY, THRESHOLDS, {MEMORY: Seen(50 * MI, 1000 * MI)}, usage) == (
+    assert pressure.eviction_message(MEMORY, THRESHOLDS, {MEMORY: Observation(50 * MI, 1000 * MI)}, usage) == (
         "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. "
         "Container c was using 20Mi, request is 10Mi, has larger consumption of memory. "
     )
@@ -105,8 +105,8 @@ def test_whom_a_node_under_pressure_still_takes() -> None:
 
 
 def test_images_go_from_the_longest_unused_until_there_is_room() -> None:
-    assert garbage_collection.bytes_to_free(Seen(16, 100)) == 0
-    assert garbage_collection.bytes_to_free(Seen(15, 100)) == 5
+    assert garbage_collection.bytes_to_free(Observation(16, 100)) == 0
+    assert garbage_collection.bytes_to_free(Observation(15, 100)) == 5
     images = [Image(name, (name,), size=10) for name in ("new", "used", "older", "old", "loaded")]
     images.append(Image("pause", size=10, pinned=True))
     records = {image.id: ImageRecord(0.0, 0.0) for image in images}

@@ -15,7 +15,7 @@ import pytest
 from knarr.agent.server import dispatch, shares
 from knarr.agent.server.access import Access
 from knarr.agent.server.dispatch import Bridge
-from knarr.agent.server.handlers import Chunks, Response, Upgrade
+from knarr.agent.server.handlers import Response, StreamResponse, Upgrade
 
 
 class Call:
@@ -62,12 +62,12 @@ class FakeHandlers:
     def __init__(self) -> None:
         self.closed = False
 
-    async def handle(self, method: str, path: str, query: dict[str, list[str]]) -> Response | Chunks | Upgrade:
+    async def handle(self, method: str, path: str, query: dict[str, list[str]]) -> Response | StreamResponse | Upgrade:
         if path.endswith("/whole"):
             return Response(201, "text/plain", repr(query).encode())
         if path.endswith("/upgrade"):
             return Upgrade("http://x")
-        return Chunks("text/plain", self._pieces())
+        return StreamResponse("text/plain", self._pieces())
 
     async def _pieces(self) -> AsyncIterator[bytes]:
         try:

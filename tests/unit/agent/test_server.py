@@ -14,7 +14,7 @@ from knarr.agent.local_volumes import LocalVolumes
 from knarr.agent.pods.podspec import AGENT_LABEL, NodeFacts
 from knarr.agent.runtime import Container, ContainerSpec, ContainerState, SandboxSpec
 from knarr.agent.runtime.hollow import HollowRuntime
-from knarr.agent.server.handlers import Chunks, Handlers, Response
+from knarr.agent.server.handlers import Handlers, Response, StreamResponse
 
 RUNNING = {"running": {}}
 EXITED = ContainerState.EXITED
@@ -65,7 +65,7 @@ async def test_which_container_s_log(
     handlers = Handlers(nothing, lambda: facts, lambda: [cast(Any, view)], nothing, nothing, tmp_path / "volumes")
     for previous, expected in (("false", now), ("true", before)):
         answer = await handlers.handle("GET", "/containerLogs/ns/p/c", {"previous": [previous]})
-        if isinstance(answer, Chunks):
+        if isinstance(answer, StreamResponse):
             assert b"".join([piece async for piece in answer.chunks]) == expected.encode() + b"\n"
         else:
             assert isinstance(answer, Response) and answer.code == 400

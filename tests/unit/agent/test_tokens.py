@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 from knarr.agent.pods.env import Sources
-from knarr.agent.pods.referenced_objects import Tokens
+from knarr.agent.pods.referenced_objects import TokenCache
 from knarr.agent.volumes import Context, PodVolumes, Token, VolumeError
 from knarr.client import ApiError
 
@@ -37,7 +37,7 @@ class Issuer:
 
     def __init__(self, chance: float = 0.0) -> None:
         self.now, self.issued, self.error = float(START), 0, None
-        self.tokens = Tokens(self, clock=lambda: self.now, chance=lambda: chance)  # type: ignore[arg-type]
+        self.tokens = TokenCache(self, clock=lambda: self.now, chance=lambda: chance)  # type: ignore[arg-type]
         self.error: ApiError | None
 
     async def create(self, _resource: Any, body: Any, *_: Any, **__: Any) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from knarr.agent.pods.observed import ObservedState
 from knarr.agent.pods.podspec import TERMINATION_PATH, NodeFacts, dns, hosts_file, hosts_path, termination_file
 from knarr.agent.pods.probe_requests import ProbeResult, grpc_health, http_get, tcp_connect
 from knarr.agent.pods.security import check_non_root
-from knarr.agent.pods.shared import Shared
+from knarr.agent.pods.shared import WorkerContext
 from knarr.agent.pods.status import Host, pod_status
 from knarr.agent.runtime import Container, ContainerState, Image
 from knarr.agent.runtime.docker import convert, runtime, streams
@@ -56,7 +56,7 @@ async def test_a_termination_message_is_read_off_the_loop_before_the_end_is_repo
         "knarr.agent.pods.actions.read_termination",
         lambda *_: "on the loop" if threading.current_thread() is loop_thread else "last words",
     )
-    monkeypatch.setattr("knarr.agent.parts.Shared", lambda **parts: Shared(**parts | {"mounts": True}))
+    monkeypatch.setattr("knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"mounts": True}))
     async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {}, restartPolicy="Never")
         await node.until_ready("p")
@@ -235,7 +235,7 @@ async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_pol
 
 async def test_a_pods_cgroup_gets_the_nodes_limit_of_processes(tmp_path: Path, monkeypatch) -> None:
     shares = PidShares(groups := Mock(), int, 50, dict)
-    monkeypatch.setattr("knarr.agent.parts.Shared", lambda **parts: Shared(**parts | {"pid_shares": shares}))
+    monkeypatch.setattr("knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"pid_shares": shares}))
     async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {})
         await node.until_ready("p")

@@ -226,7 +226,9 @@ def test_only_a_master_that_has_caught_up_makes_backups(
         return {"file": shutil.copy(store_file, config.paths.run / "snapshot-1")}
 
     monkeypatch.undo()
-    monkeypatch.setattr(snapshots, "get_members", lambda _config: {"cluster": "1", "live_bytes": 1, "standing": standing})
+    monkeypatch.setattr(
+        snapshots, "get_members", lambda _config: {"cluster": "1", "live_bytes": 1, "standing": standing}
+    )
     monkeypatch.setattr(snapshots, "call", call)
     good = backups.make(config)
     assert methods == ["GET", "POST"]

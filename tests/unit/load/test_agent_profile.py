@@ -105,7 +105,7 @@ async def test_nodes_use_the_masters_that_respond_and_may_be_loaded(
         return "127.0.0.9" not in master.servers[0]
 
     monkeypatch.setattr(masters, "_responds", responds)
-    monkeypatch.setattr(masters, "is_here", lambda master: "//127." in master.servers[0])
+    monkeypatch.setattr(masters, "is_local", lambda master: "//127." in master.servers[0])
     client: Any = AsyncMock()
     endpoints = [{"addresses": [address]} for address in listed]
     client.request.return_value = json.dumps({"ports": [{"port": 6443}], "endpoints": endpoints})

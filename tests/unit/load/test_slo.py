@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from knarr.client.kubeconfig import Connection
 from knarr.cluster.refusal import Refusal
-from knarr.load.host import connection_budget, is_here
+from knarr.load.host import connection_budget, is_local
 from knarr.load.html_report import comparison_page, page
 from knarr.load.report import compare, text
 from knarr.load.server_metrics import Metrics
@@ -144,8 +144,8 @@ def test_only_servers_of_this_machine_and_its_namespaces_are_here(tmp_path: Path
         (tmp_path / process / "net" / "fib_trie").write_text(table)
         (tmp_path / process / "net" / "if_inet6").write_text("")
     answers = {
-        server: is_here(Connection((f"https://{server}:6443",)), tmp_path)
+        server: is_local(Connection((f"https://{server}:6443",)), tmp_path)
         for server in ("127.0.0.5", "[::1]", "10.9.0.1", "10.9.0.2", "10.9.0.9", "192.0.2.1")
     }
     assert [server for server, here in answers.items() if here] == ["127.0.0.5", "[::1]", "10.9.0.1", "10.9.0.2"]
-    assert not is_here(Connection(("https://127.0.0.1",), proxy="http://192.0.2.1:80"), tmp_path)
+    assert not is_local(Connection(("https://127.0.0.1",), proxy="http://192.0.2.1:80"), tmp_path)

@@ -50,7 +50,7 @@ async def start(config: AgentConfig, registries: Registries | None = None) -> Do
     """Wait for the Engine, and give it the image of sandboxes. Raises AgentError."""
     runtime = runtime_of(config, registries)
     try:
-        await answering(config.docker_endpoint, BOOT_SECONDS)
+        await wait_for_engine(config.docker_endpoint, BOOT_SECONDS)
         if await runtime.image(config.sandbox_image) is None:
             store = DockerStore(Engine(config.docker_endpoint))
             try:
@@ -86,7 +86,7 @@ async def _remove_orphaned_containers(instance: str) -> None:
         await engine.close()
 
 
-async def answering(endpoint: str, seconds: float = START_SECONDS) -> None:
+async def wait_for_engine(endpoint: str, seconds: float = START_SECONDS) -> None:
     """Wait until the Engine responds. Raises AgentError, also if it is too old.
 
     seconds: how long to retry. An Engine that is starting accepts the request, and has the time of any call for it.

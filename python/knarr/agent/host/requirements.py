@@ -38,6 +38,6 @@ def require_cri(endpoint: str) -> str:
 def require_docker(endpoint: str) -> None:
     import asyncio
 
-    from ..daemons.docker import answering
+    from ..daemons.docker import wait_for_engine
 
-    asyncio.run(answering(endpoint, seconds=DOCKER_SECONDS))
+    asyncio.run(wait_for_engine(endpoint, seconds=DOCKER_SECONDS))

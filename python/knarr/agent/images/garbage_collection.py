@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
-from ..node.pressure import Seen
+from ..node.pressure import Observation
 from ..runtime import Image
 
 HIGH_PERCENT, LOW_PERCENT = 85, 80
@@ -33,7 +33,7 @@ def update_records(
     return found
 
 
-def bytes_to_free(disk: Seen) -> int:
+def bytes_to_free(disk: Observation) -> int:
     """Bytes to free: from 85 % used down to 80 %; otherwise 0."""
     if not disk.capacity or 100 - disk.available * 100 // disk.capacity < HIGH_PERCENT:
         return 0

@@ -77,7 +77,7 @@ class _Failure:
     error: str
 
 
-class Images:
+class ImagePuller:
     """Shared by all pods of the node. A namespace's concurrent pulls of an image with the same logins are combined;
     the back-off is per pod and image."""
 

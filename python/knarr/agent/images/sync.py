@@ -335,7 +335,7 @@ class LoadedImages:
             self._exports -= 1
 
 
-async def keep(companion: Companion, reader: Client) -> None:
+async def sync_images(companion: Companion, reader: Client) -> None:
     """Keep a node's images in sync with the list, and serve them to other nodes. reader: a client that may read all
     Nodes."""
     config = companion.config

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ..node.pressure import Seen, needed
+from ..node.pressure import Observation, threshold_value
 
 _SIGNALS = ("nodefs.available", "imagefs.available")
 MARGIN_BYTES_MAX = 1 << 30
@@ -13,8 +13,10 @@ FLOOR_BYTES_MAX = 16 << 20
 """The store keeps this much, or 0.1 % of a small disk, even under pressure: the latest lines may explain it."""
 
 
-def budget(max_bytes: int, used_bytes: int, disk: Seen, thresholds: Mapping[str, str]) -> int:
+def budget(max_bytes: int, used_bytes: int, disk: Observation, thresholds: Mapping[str, str]) -> int:
     """used_bytes: by the store now. thresholds: those of eviction."""
-    threshold = max((needed(thresholds[each], disk.capacity) for each in _SIGNALS if each in thresholds), default=0)
+    threshold = max(
+        (threshold_value(thresholds[each], disk.capacity) for each in _SIGNALS if each in thresholds), default=0
+    )
     spare = disk.available - threshold - min(MARGIN_BYTES_MAX, disk.capacity // 50)
     return min(max_bytes, max(used_bytes + spare, min(FLOOR_BYTES_MAX, disk.capacity // 1000)))

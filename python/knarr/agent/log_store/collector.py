@@ -18,7 +18,7 @@ from knarr.kits import tree
 from knarr.kits.tasks import report_failure, report_healthy, supervise
 
 from ..config import AgentConfig
-from ..node.pressure import THRESHOLDS, Seen
+from ..node.pressure import THRESHOLDS, Observation
 from ..pods.podspec import log_dir_name
 from ..runtime import Container, ContainerState
 from .budget import budget
@@ -123,7 +123,9 @@ class LogCollector:
         try:
             config.log_store_dir.mkdir(0o700, exist_ok=True)  # somebody may have removed it to free space
             disk = shutil.disk_usage(config.log_store_dir)
-            store.set_max_bytes(budget(config.logs.max_bytes, stats["bytes"], Seen(disk.free, disk.total), thresholds))
+            store.set_max_bytes(
+                budget(config.logs.max_bytes, stats["bytes"], Observation(disk.free, disk.total), thresholds)
+            )
         except OSError as error:
             return str(error)
         return stats["problem"]

@@ -32,7 +32,7 @@ from ..runtime import ContainerStats, Runtime, RuntimeCallError
 from . import pressure
 from .disk_accounting import DiskAccounting
 from .machine import measure, unreserved
-from .pressure import Seen, Usage
+from .pressure import Observation, Usage
 from .status import NodeStatus
 
 log = logging.getLogger(__name__)
@@ -43,11 +43,13 @@ SCAN_WAIT_SECONDS = 2.0
 COLLECT_SECONDS = 300.0
 
 
-def measure_filesystem(folder: str | Path) -> tuple[Seen, Seen]:
+def measure_filesystem(folder: str | Path) -> tuple[Observation, Observation]:
     """Measure the bytes and the inodes of a directory's file system. Reserved blocks do not count as capacity."""
     disk = os.statvfs(folder)
     capacity = disk.f_blocks - disk.f_bfree + disk.f_bavail
-    return Seen(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize), Seen(disk.f_favail, disk.f_files)
+    return Observation(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize), Observation(
+        disk.f_favail, disk.f_files
+    )
 
 
 class Housekeeper:
@@ -126,7 +128,7 @@ class Housekeeper:
         images, data_dir = await self._runtime.image_filesystem(), self._config.data_dir
         return {"nodefs": data_dir, "imagefs": data_dir if images is None else Path(images.mountpoint)}
 
-    async def _measure(self) -> dict[str, Seen]:
+    async def _measure(self) -> dict[str, Observation]:
         machine = measure(self._config.data_dir)
         memory, pids = machine.memory_available, machine.pids_max - machine.pids
         if self._cgroups is not None:  # The pods can reach the limits of their cgroup while the machine has room.
@@ -136,14 +138,21 @@ class Housekeeper:
                 pids = min(pids, max(limits["pid"] - self._cgroups.processes(root), 0))
             if limits["memory"] < machine.memory:
                 memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
-        seen = {pressure.MEMORY: Seen(memory, machine.memory), pressure.PIDS: Seen(pids, machine.pids_max)}
+        seen = {
+            pressure.MEMORY: Observation(memory, machine.memory),
+            pressure.PIDS: Observation(pids, machine.pids_max),
+        }
         for name, directory in (await self._directories()).items():
             seen[f"{name}.available"], seen[f"{name}.inodesFree"] = measure_filesystem(directory)
         # Some file systems allocate inodes on demand, and report a capacity of 0.
         return {name: one for name, one in seen.items() if one.capacity}
 
     async def _reclaim(
-        self, signal: str, seen: Mapping[str, Seen], running: Sequence[PodWorker], stats: Mapping[str, ContainerStats]
+        self,
+        signal: str,
+        seen: Mapping[str, Observation],
+        running: Sequence[PodWorker],
+        stats: Mapping[str, ContainerStats],
     ) -> None:
         name, capacity = pressure.resource(signal), seen[signal].capacity
         self._recorder.node("Warning", "EvictionThresholdMet", f"Attempting to reclaim {name}")

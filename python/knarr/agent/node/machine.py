@@ -20,7 +20,7 @@ from knarr.kits.text.quantity import amount, milli, whole
 
 from ..config import AgentConfig
 from ..errors import AgentError
-from .pressure import MEMORY, THRESHOLDS, format_bytes, needed
+from .pressure import MEMORY, THRESHOLDS, format_bytes, threshold_value
 
 PID_LIMITS = Path("/proc/sys/kernel/pid_max"), Path("/proc/sys/kernel/threads-max")
 HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
@@ -128,8 +128,8 @@ def allocatable(machine: Machine, config: AgentConfig) -> dict[str, str]:
     left = unreserved(machine, config)
     thresholds = THRESHOLDS if config.eviction_hard is None else config.eviction_hard
     margin = (config.eviction_hard or {}).get(MEMORY, str(config.system_reserved_memory))
-    memory = left["memory"] - needed(margin, machine.memory)
-    disk = left["ephemeral-storage"] - needed(thresholds.get("nodefs.available", "0"), machine.disk)
+    memory = left["memory"] - threshold_value(margin, machine.memory)
+    disk = left["ephemeral-storage"] - threshold_value(thresholds.get("nodefs.available", "0"), machine.disk)
     return capacity(machine, config.max_pods) | {
         "cpu": f"{left['cpu']}m" if left["cpu"] % 1000 else str(left["cpu"] // 1000),
         "memory": f"{max(memory, 0) >> 10}Ki",

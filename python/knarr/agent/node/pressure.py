@@ -37,23 +37,23 @@ TRANSITION_SECONDS = 300.0
 """How long a pressure is reported after it has ended."""
 
 
-class Seen(NamedTuple):
+class Observation(NamedTuple):
     """The measured value of a signal: bytes or counts."""
 
     available: int
     capacity: int
 
 
-def needed(threshold: str, capacity: int) -> int:
+def threshold_value(threshold: str, capacity: int) -> int:
     """The threshold as a number. It is a quantity or a percentage of the capacity."""
     if threshold.endswith("%"):
         return int(capacity * float(threshold[:-1]) / 100)
     return whole(quantity(threshold))
 
 
-def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Seen]) -> list[str]:
+def signals_below_threshold(thresholds: Mapping[str, str], seen: Mapping[str, Observation]) -> list[str]:
     """Signals below their thresholds. Memory comes first, because it is handled first."""
-    found = [s for s, t in thresholds.items() if s in seen and seen[s].available < needed(t, seen[s].capacity)]
+    found = [s for s, t in thresholds.items() if s in seen and seen[s].available < threshold_value(t, seen[s].capacity)]
     return sorted(found, key=lambda signal: signal != MEMORY)
 
 
@@ -135,12 +135,12 @@ def format_bytes(value: int) -> str:
     return f"{value}Pi"
 
 
-def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Seen], usage: Usage) -> str:
+def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Observation], usage: Usage) -> str:
     """The message of an eviction."""
     name = resource(signal)
     available, capacity = seen[signal]
     text = f"The node was low on resource: {name}. "
-    threshold = needed(thresholds[signal], capacity)
+    threshold = threshold_value(thresholds[signal], capacity)
     text += f"Threshold quantity: {format_bytes(threshold)}, available: {format_bytes(available)}. "
     used = {"memory": usage.memory, "ephemeral-storage": usage.disk}.get(name, {})
     for container in (*usage.pod["spec"]["containers"], *(usage.pod["spec"].get("initContainers") or ())):

@@ -28,7 +28,7 @@ from ..host import cni
 from ..pods.observed import timestamp
 from ..pods.status_reporter import revision
 from ..runtime import Image, Runtime, RuntimeCallError, RuntimeInfo
-from .duplicate import copy_error, foreign_address, is_renewed
+from .duplicate import duplicate_node_error, foreign_address, is_renewed
 from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
 from .machine import allocatable, capacity, extended_changes, measure
 from .pressure import DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
@@ -419,7 +419,7 @@ class NodeStatus:
 
         async with self.heartbeat.exclusively():
             if await is_renewed(renew_time, LEASE_PERIOD_SECONDS * 1.3):
-                self.displacement = copy_error(name, other)
+                self.displacement = duplicate_node_error(name, other)
                 self.displaced.set()
                 await asyncio.Event().wait()
 

@@ -66,11 +66,11 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
 
 
 async def _remove_docker_pods(config: AgentConfig) -> None:
-    from ..daemons.docker import answering, runtime_of
+    from ..daemons.docker import runtime_of, wait_for_engine
 
     if not (config.data_dir / "agent").exists():
         return
-    await answering(config.docker_endpoint)
+    await wait_for_engine(config.docker_endpoint)
     runtime = runtime_of(config)
     try:
         collect_logs = partial(asyncio.to_thread, collect_last_lines, config)

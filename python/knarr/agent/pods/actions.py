@@ -29,7 +29,7 @@ from .probes import ContainerProbes
 from .referenced_objects import check_node_affinity, sources, volume_of
 from .resize_actions import Resizer
 from .resources import pod_limits
-from .shared import Shared
+from .shared import WorkerContext
 from .status_reporter import Reporter
 
 log = logging.getLogger(__name__)
@@ -60,7 +60,11 @@ class PodActions:
     """A pod on this node, and all operations on it. `begin` starts an action; the latch is set when it ends."""
 
     def __init__(
-        self, shared: Shared, pod: dict[str, Any], sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
+        self,
+        shared: WorkerContext,
+        pod: dict[str, Any],
+        sandboxes: tuple[Sandbox, ...],
+        containers: tuple[Container, ...],
     ) -> None:
         self.uid: str = pod["metadata"]["uid"]
         self.namespace: str = pod["metadata"]["namespace"]

@@ -12,7 +12,7 @@ from typing import Any
 
 from knarr.kits import tree
 
-from ..images.pull import ImageError, Images, RecordEvent
+from ..images.pull import ImageError, ImagePuller, RecordEvent
 from ..pools import Pools
 from ..runtime import Container, ContainerSpec, Mount, Runtime, RuntimeCallError, Sandbox, SandboxSpec
 from ..volumes import MountLost, PodVolumes
@@ -52,7 +52,7 @@ class StartFailed(Exception):
 class ContainerStarter:
     """Starts the containers of one pod."""
 
-    def __init__(self, runtime: Runtime, images: Images, volumes: PodVolumes, pools: Pools) -> None:
+    def __init__(self, runtime: Runtime, images: ImagePuller, volumes: PodVolumes, pools: Pools) -> None:
         self._pools = pools
         self._creating = asyncio.Lock()  # each request may have megabytes of variables
         self._runtime, self._images, self._volumes = runtime, images, volumes

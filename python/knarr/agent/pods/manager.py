@@ -28,7 +28,7 @@ from . import limits
 from .admission import Handler, admit
 from .observed import Rejection, is_deleting, is_finished
 from .pleg import PodRecords
-from .shared import Shared
+from .shared import WorkerContext
 from .table import ParkedPod, PodTable
 from .worker import PodWorker
 
@@ -43,7 +43,7 @@ class PodManager:
     def __init__(
         self,
         config: AgentConfig,
-        shared: Shared,
+        shared: WorkerContext,
         table: PodTable,
         node: NodeStatus,
         admit_handlers: Sequence[Handler],

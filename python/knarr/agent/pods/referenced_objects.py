@@ -101,7 +101,7 @@ class _PodReferences:
     held_bytes: int = 0
 
 
-class Objects:
+class ObjectCache:
     """Caches the objects. `changed` gets the uid of each pod that uses a changed one. `close` closes the client."""
 
     def __init__(self, client: Client, changed: Callable[[str], None], pools: Pools) -> None:
@@ -212,7 +212,7 @@ class Objects:
 class _ObjectsOfKind(Mapping[str, Mapping[str, Any] | None]):
     """A pod's objects of one kind, by name. Each is looked up when it is needed, which may raise ConfigError."""
 
-    def __init__(self, objects: Objects, pod: Mapping[str, Any], wanted: set[tuple[str, str]], kind: str) -> None:
+    def __init__(self, objects: ObjectCache, pod: Mapping[str, Any], wanted: set[tuple[str, str]], kind: str) -> None:
         self._get = partial(objects.get, pod["metadata"]["uid"], kind, pod["metadata"]["namespace"])
         self._wanted, self._kind = wanted, kind
 
@@ -233,7 +233,7 @@ class _CachedToken(NamedTuple):
     expires: float
 
 
-class Tokens:
+class TokenCache:
     """Bound ServiceAccount tokens. Each is cached for 80 % of its lifetime, at most a day.
 
     clock: wall seconds. chance(): a random number from 0 to 1, so that pods that were created together do not renew
@@ -348,7 +348,7 @@ async def check_node_affinity(client: Client, volume: Mapping[str, Any], node: s
 
 def sources(
     pod: Mapping[str, Any],
-    objects: Objects,
+    objects: ObjectCache,
     wanted: set[tuple[str, str]],
     services: tuple[Mapping[str, Any], ...],
     allocatable: Mapping[str, str],

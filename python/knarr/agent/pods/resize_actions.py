@@ -12,7 +12,7 @@ from . import resize
 from .podspec import cgroup
 from .resize import ResizeCondition, Resources
 from .resources import container_limits, pod_limits
-from .shared import Shared
+from .shared import WorkerContext
 
 RETRY_SECONDS = 5.0
 """Time until a deferred or failed resize is tried again."""
@@ -20,7 +20,7 @@ RETRY_SECONDS = 5.0
 
 @dataclass
 class Resizer:
-    shared: Shared
+    shared: WorkerContext
     uid: str
     wanted: dict[str, Any]
     restart: Callable[[Container, str], None]  # It takes the message for the Event.

@@ -12,7 +12,7 @@ from knarr.client.protocol import Client
 from ..events import NodeRecorder
 from ..host.cgroups import Cgroups
 from ..host.pid_shares import PidShares
-from ..images.pull import Images
+from ..images.pull import ImagePuller
 from ..local_volumes import LocalVolumes
 from ..log_store.collector import LogCollector
 from ..pools import Pools
@@ -20,19 +20,19 @@ from ..runtime import Runtime
 from ..volumes.csi.manager import CsiManager
 from .pleg import Pleg
 from .podspec import NodeFacts
-from .referenced_objects import Objects, Tokens
+from .referenced_objects import ObjectCache, TokenCache
 from .resize import ResizeCondition
 from .status import Host
 
 
 @dataclass(frozen=True, kw_only=True)
-class Shared:
+class WorkerContext:
     runtime: Runtime
     client: Client
     recorder: NodeRecorder
-    images: Images
-    objects: Objects
-    tokens: Tokens
+    images: ImagePuller
+    objects: ObjectCache
+    tokens: TokenCache
     cgroups: Cgroups | None
     pid_shares: PidShares | None
     host: Host

@@ -31,7 +31,7 @@ from .observed import ObservedState, ProbeState, Rejection, is_deleting, is_fini
 from .podspec import every_container, pod_dir
 from .probes import KINDS, ContainerProbes, Target
 from .resize import conditions
-from .shared import Shared
+from .shared import WorkerContext
 from .status import OWNED_CONDITIONS, pod_status
 
 log = logging.getLogger(__name__)
@@ -49,7 +49,7 @@ class PodWorker(PodActions):
 
     def __init__(
         self,
-        shared: Shared,
+        shared: WorkerContext,
         pod: dict[str, Any],
         sandboxes: tuple[Sandbox, ...] = (),
         containers: tuple[Container, ...] = (),

@@ -14,7 +14,7 @@ from knarr.kits.tasks import TaskHealth, TaskSet, report_failure, report_healthy
 from ..config import AgentConfig
 from ..errors import AgentError
 from .access import Access, UserInfo
-from .handlers import Chunks, Handlers, Response, Upgrade
+from .handlers import Handlers, Response, StreamResponse, Upgrade
 from .shares import StreamShares, pod_namespace, tenant_of
 
 if TYPE_CHECKING:
@@ -62,7 +62,7 @@ class Bridge:
             if not isinstance(answer, Upgrade):  # a session goes on in the core, which closes its call
                 self._streams.release(call)
 
-    async def _handle(self, call: Any) -> Response | Chunks | Upgrade:
+    async def _handle(self, call: Any) -> Response | StreamResponse | Upgrade:
         request = call.request
         query: dict[str, list[str]] = {}
         for name, value in request.query:
@@ -75,13 +75,13 @@ class Bridge:
         TENANT.set(tenant_of(request.path, request.query))
         return await self._handlers.handle(request.method, request.path, query)
 
-    async def _send(self, call: Any, answer: Response | Chunks | Upgrade) -> None:
+    async def _send(self, call: Any, answer: Response | StreamResponse | Upgrade) -> None:
         match answer:
             case Response(code, content_type, body):
                 call.respond(code, content_type, body)
             case Upgrade(url):
                 call.proxy(url)
-            case Chunks(content_type, _):
+            case StreamResponse(content_type, _):
                 TENANT.set(tenant_of(call.request.path, call.request.query))
                 call.begin(200, content_type)
                 try:

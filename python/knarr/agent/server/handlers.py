@@ -5,11 +5,11 @@ sockets or TLS.
 | --- | --- |
 | /healthz, /configz, /pods, /runningpods, /stats/summary | Response |
 | /metrics, /metrics/resource, /metrics/cadvisor, /metrics/probes, /metrics/slis | Response, as Prometheus text |
-| /containerLogs/NAMESPACE/POD/CONTAINER | Chunks; with `follow` it continues as the file grows |
-| /logs/PATH | Response for a directory of the host's /var/log, Chunks for a file |
-| /logSearch | Chunks: lines of the log store, as JSON |
+| /containerLogs/NAMESPACE/POD/CONTAINER | a stream; with `follow` it continues as the file grows |
+| /logs/PATH | Response for a directory of the host's /var/log, a stream for a file |
+| /logSearch | a stream: lines of the log store, as JSON |
 | /volumes/NAME/remove | Response: removes the folder of a released `local-path` volume (POST) |
-| /images/DIGEST | Chunks: an image that was loaded into the cluster, for other nodes |
+| /images/DIGEST | a stream: an image that was loaded into the cluster, for other nodes |
 | /exec, /attach /NAMESPACE/POD[/UID]/CONTAINER; /portForward/NAMESPACE/POD[/UID] | Upgrade: the CRI's streaming URL |
 
 Source: Kubernetes 1.34, pkg/kubelet/server/server.go.
@@ -63,7 +63,7 @@ class Response:
 
 
 @dataclass(frozen=True)
-class Chunks:
+class StreamResponse:
     content_type: str
     chunks: AsyncIterator[bytes]
 
@@ -120,7 +120,7 @@ class Handlers:
         self.read_node, self._load_pod, self.search_logs = read_node, load_pod, search_logs
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
 
-    async def handle(self, method: str, path: str, query: Query) -> Response | Chunks | Upgrade:
+    async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
         """An invalid request gets an error response, and never raises."""
         parts = segments(path)
         # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
@@ -139,7 +139,7 @@ class Handlers:
         except RuntimeCallError as error:
             return _text(404 if error.not_found else 500, str(error))
 
-    async def _route(self, method: str, parts: list[str], query: Query) -> Response | Chunks | Upgrade:
+    async def _route(self, method: str, parts: list[str], query: Query) -> Response | StreamResponse | Upgrade:
         match parts:
             case ["healthz"] | ["healthz", "ping"]:
                 self._health_checks += 1
@@ -176,14 +176,14 @@ class Handlers:
                 entry = await in_disk_thread(lambda: host_logs.open_entry(host_logs.DIRECTORY, rest))
                 if isinstance(entry, bytes):
                     return Response(200, "text/html; charset=utf-8", entry)
-                return Chunks("text/plain; charset=utf-8", host_logs.read(entry))
+                return StreamResponse("text/plain; charset=utf-8", host_logs.read(entry))
             case ["logSearch"] if self.search_logs is not None:
                 params = [(name, value) for name, values in query.items() for value in values]
-                return Chunks(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
+                return StreamResponse(CONTENT_TYPE, self.search_logs(await asyncio.to_thread(LogQuery.parse, params)))
             case ["volumes", name, "remove"] if method == "POST":
                 return await self._remove_volume(name)
             case ["images", digest] if self.export is not None:
-                return Chunks("application/x-tar", await self.export(digest))
+                return StreamResponse("application/x-tar", await self.export(digest))
             case ["exec" | "attach" as verb, namespace, pod, *rest] if 1 <= len(rest) <= 2:
                 view = self._pod(namespace, pod, rest[0] if len(rest) == 2 else "")
                 return await self._stream(verb, view, rest[-1], query)
@@ -264,7 +264,7 @@ class Handlers:
             raise ValueError(f"{where} is waiting to start: {WAITING_MESSAGES.get(reason, reason)}")
         return max(found, key=lambda c: (c.attempt, c.created_at))
 
-    def _logs(self, view: PodView, name: str, query: Query) -> Chunks:
+    def _logs(self, view: PodView, name: str, query: Query) -> StreamResponse:
         flat = {k: v[-1] for k, v in query.items() if v}
         options = LogOptions.parse(flat, time.time())
         container = self._container(view, name, flat.get("previous", "") in ("true", "1"))
@@ -278,7 +278,7 @@ class Handlers:
         if not path.exists():
             raise LookupError(f"failed to open log file: {path.name}: no such file or directory")
         readers = self._readers.setdefault(view.pod["metadata"]["namespace"], Readers())
-        return Chunks("text/plain", read(path, options, running, readers))
+        return StreamResponse("text/plain", read(path, options, running, readers))
 
     async def _stream(self, verb: str, view: PodView, name: str, query: Query) -> Upgrade:
         container = self._container(view, name)

@@ -62,9 +62,9 @@ class LogOptions:
 
         since = ""
         if (seconds := number("sinceSeconds", 1)) is not None:
-            since = normal_time(now - seconds)
+            since = format_cri_time(now - seconds)
         elif query.get("sinceTime"):
-            since = normal_time(parse_time(query["sinceTime"]).timestamp())
+            since = format_cri_time(parse_time(query["sinceTime"]).timestamp())
         return LogOptions(
             follow=query.get("follow", "") in ("true", "1"),
             timestamps=query.get("timestamps", "") in ("true", "1"),
@@ -74,7 +74,7 @@ class LogOptions:
         )
 
 
-def normal_time(wall: float) -> str:
+def format_cri_time(wall: float) -> str:
     """Wall seconds in the format of the CRI, in UTC. Such texts can be compared like times."""
     return format_nanoseconds(round(wall * 1e9))
 
@@ -86,7 +86,7 @@ def _utc(stamp: bytes) -> str:
         head, dot, fraction = text[:-1].partition(".")
         return f"{head}.{fraction.ljust(_FRACTION_DIGITS, '0') if dot else '0' * _FRACTION_DIGITS}Z"
     try:
-        return normal_time(parse_time(text[:26] + text[-6:]).timestamp())
+        return format_cri_time(parse_time(text[:26] + text[-6:]).timestamp())
     except ValueError:
         return text
 

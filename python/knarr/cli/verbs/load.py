@@ -61,7 +61,7 @@ def command(
     import logging
 
     from knarr.client.kubeconfig import ConfigError, connect
-    from knarr.load.host import is_here
+    from knarr.load.host import is_local
     from knarr.load.run import run
     from knarr.load.scenario import find
 
@@ -70,7 +70,7 @@ def command(
         connection = connect(kubeconfig, context_name or "")
     except ConfigError as error:
         raise Refusal(str(error)) from None  # The message includes a hint.
-    if not yes_load_this_server and not is_here(connection):
+    if not yes_load_this_server and not is_local(connection):
         message = f"{connection.servers[0]} is not on this machine, and this puts load on it"
         raise Refusal(message, "to test it anyway, add --yes-load-this-server")
     if html is not None and (Path(html).is_dir() or not os.access(Path(html).absolute().parent, os.W_OK)):

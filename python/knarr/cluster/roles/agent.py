@@ -120,11 +120,11 @@ def start(config: AgentConfig, proxy_kubeconfig: Path, dns: str, companions: Seq
     """
 
     async def images(companion: Companion) -> None:
-        from knarr.agent.images.sync import keep
+        from knarr.agent.images.sync import sync_images
         from knarr.client import HttpClient, load_kubeconfig
 
         async with HttpClient(load_kubeconfig(proxy_kubeconfig)) as client:
-            await keep(companion, client)
+            await sync_images(companion, client)
 
     try:
         run(

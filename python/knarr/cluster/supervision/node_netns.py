@@ -26,14 +26,14 @@ def check_available(config: Config) -> None:
     here, inode = netns.own_inode(), recorded_inode(config)
     if inode not in (None, here) and (there := find(config)) is not None:
         os.close(there)
-        path = next(iter(netns.mounted(inode or 0)), "")
+        path = next(iter(netns.mount_points(inode or 0)), "")
         raise Refusal(
             f"the node of the cluster in {config.data_dir} is in another network namespace, {path or f'net:[{inode}]'}",
             f"stop it with `knarr down --data-dir {config.data_dir}`, or run this there"
             + (f": nsenter --net={path} knarr up" if path else ""),
         )
     try:
-        claim.refuse(id_of(config), AgentConfig.bridge, holds_cluster, clear)
+        claim.check_available(id_of(config), AgentConfig.bridge, holds_cluster, clear)
     except claim.ClaimError as error:
         raise Refusal(error.message, error.hint) from None
 
@@ -68,7 +68,7 @@ def find(config: Config) -> int | None:
     if descriptor is None:
         return None
     with netns.entered(descriptor):
-        mark = claim.marked()
+        mark = claim.read_mark()
     if mark is not None and mark.node == id_of(config):
         return descriptor
     os.close(descriptor)
@@ -90,7 +90,7 @@ def enter(descriptor: int | None) -> Iterator[None]:
 def lost_node(directory: str) -> str:
     """The id of the node in this network namespace whose data was in that directory and is gone; "" if there is
     none."""
-    mark = claim.marked()
+    mark = claim.read_mark()
     named = mark is not None and claim.Mark(mark.node, directory).text() == mark.text()
     return mark.node if mark is not None and named and not holds_cluster(directory) else ""
 

@@ -42,7 +42,7 @@ def find(inode: int) -> int | None:
 def holders(inode: int) -> Iterator[str]:
     """Files through which the namespace may be opened: those of this thread, of mounts, and of processes."""
     yield OWN
-    yield from mounted(inode)
+    yield from mount_points(inode)
     for entry in os.listdir("/proc"):
         path = f"/proc/{entry}/ns/net"
         try:
@@ -57,7 +57,7 @@ def mount_table() -> list[list[str]]:
     return [os.fsdecode(line).split(" ") for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]]
 
 
-def mounted(inode: int) -> list[str]:
+def mount_points(inode: int) -> list[str]:
     """The mount points of the namespace, such as /run/netns/NAME."""
     return [row[4] for row in mount_table() if row[3] == f"net:[{inode}]"]
 
