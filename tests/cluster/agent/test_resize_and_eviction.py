@@ -99,3 +99,13 @@ async def test_a_namespace_cannot_take_all_process_ids(tmp_path: Path) -> None:
         script = "for i in $(seq 250); do sleep 600 >/dev/null 2>&1 & done"
         result = await node.agent.runtime.exec_sync(next(iter(worker.containers)), ["sh", "-c", script], 0)
         assert b"fork" in result.stderr and 150 < cgroups.processes(path) <= 175
+
+
+async def test_a_small_pool_of_process_ids_comes_under_pressure(tmp_path: Path, monkeypatch) -> None:
+    reserved = {"pid": str(measure(tmp_path).pids_max - 200)}
+    async with TestNode(tmp_path, system_reserved=reserved, eviction_hard={"pid.available": "5%"}) as node:
+        await node.agent.keeper.check()
+        await node.api.until(lambda: node.condition("PIDPressure")[0] == "False")
+        monkeypatch.setattr(type(node.agent.shared.cgroups), "processes", lambda *_: 195)
+        await node.agent.keeper.check()
+        await node.api.until(lambda: node.condition("PIDPressure")[0] == "True")

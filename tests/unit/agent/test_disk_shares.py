@@ -28,13 +28,13 @@ async def node(tmp_path, monkeypatch, request):
         yield made
 
 
-async def start(node, namespace, size_kib, priority=0):
+async def start(node, namespace, size_kib, priority=0, request="0"):
     """Run a pod with a file of this size in its emptyDir, and return that directory."""
     name, volumes = f"p{len(node.agent.workers)}", [{"name": "v", "emptyDir": {}}]
     spec = {
         "nodeName": NODE,
         "priority": priority,
-        "containers": [{"name": "c", "image": namespace}],
+        "containers": [{"name": "c", "image": namespace, "resources": {"requests": {"ephemeral-storage": request}}}],
         "volumes": volumes,
     }
     pod = node.api.put("pods", {"metadata": {"name": name}, "spec": spec, "status": {"phase": "Pending"}}, namespace)
@@ -68,6 +68,20 @@ async def test_a_local_volume_counts_beyond_its_claim_and_keeps_its_data(node, c
     if has_pod:
         await start(node, "db", 0)
     assert await evicted(node) == victims and file.read_bytes() == data
+
+
+async def test_requests_and_claims_together_cover_at_most_half_of_the_disk(node):
+    volumes = LocalVolumes(node.config.data_dir)
+    directory = volumes.open(volumes.default / "pvc-1", Record(claim="large/data", size="1Ti"), False)
+    (directory / "file").write_bytes(os.urandom(1900 * KIB))
+    await start(node, "large", 1300, request="1500Ki")
+    assert await evicted(node) == ["large"]
+
+
+async def test_a_namespace_that_uses_almost_nothing_is_spared_beside_one_within_its_requests(node):
+    await start(node, "tiny", 4, priority=-1)
+    await start(node, "large", 1300, request="1500Ki")
+    assert await evicted(node) == ["modest"]
 
 
 async def test_an_image_counts_for_the_namespace_that_uses_it(node) -> None:

@@ -131,5 +131,5 @@ def test_the_namespace_with_most_processes_is_evicted_first_whatever_its_priorit
     many = [Usage({"metadata": {"namespace": "a"}, "spec": {"priority": 10}}, processes=5)] * 3
     other = Usage({"metadata": {"namespace": "b"}, "spec": {}}, processes=9)
     ranked = pressure.rank(PIDS, [other, *many])
-    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, 100) == [*many, other]
-    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, 1000) == [other, *many], "nobody hogs"
+    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, {}, 100) == [*many, other]
+    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, {}, 1000) == [other, *many], "nobody hogs"

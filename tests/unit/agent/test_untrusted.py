@@ -235,7 +235,9 @@ async def test_a_container_that_outlives_its_sandbox_stays_under_the_network_pol
 
 async def test_a_pods_cgroup_gets_the_nodes_limit_of_processes(tmp_path: Path, monkeypatch) -> None:
     shares = PidShares(groups := Mock(), int, 50, dict)
-    monkeypatch.setattr("knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"pid_shares": shares}))
+    monkeypatch.setattr(
+        "knarr.agent.parts.WorkerContext", lambda **parts: WorkerContext(**parts | {"pid_shares": shares})
+    )
     async with TestNode(tmp_path, "hollow") as node:
         node.run("p", {})
         await node.until_ready("p")

@@ -20,6 +20,8 @@ SHARE = 7 / 8
 """A namespace may use this fraction of the ids that other namespaces leave."""
 BURST = 1024
 """A pod may always start this many threads at once, if its namespace has them left. Servers do so when they start."""
+SANDBOX_PIDS = 16
+"""Enough for the threads of runc while it creates a sandbox."""
 PERIOD_SECONDS, BATCH_SECONDS = 2.0, 0.2
 
 
@@ -53,6 +55,11 @@ class PidShares:
 
         await asyncio.to_thread(configure)
         self._changed.set()
+
+    def check_room(self, path: str) -> None:
+        """Raises OSError if the pod's limit is too low for a sandbox. The runtime's own error would not say why."""
+        if self._limits.get(path, BURST) < SANDBOX_PIDS:
+            raise OSError("the namespace has used up its share of this node's process ids")
 
     def rebalance(self, namespaces: Mapping[str, str]) -> None:
         """Blocks. Unchanged limits are written too, because systemd resets them when it reloads."""

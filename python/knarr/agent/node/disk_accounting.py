@@ -63,14 +63,15 @@ class DiskAccounting:
             volumes += hosts_path(facts, pod).lstat().st_blocks * 512
         return Usage(pod, disk=disk, volumes=volumes)
 
-    async def namespace_excess(
-        self, disk: Path, image_dir: Path, capacity: int, inodes: bool, workers: Sequence[PodWorker], stats: Stats
-    ) -> Counter[str]:
-        """Return the bytes or inodes that each namespace uses beyond its requests, on the file system of `disk`."""
+    async def namespace_usage(
+        self, disk: Path, image_dir: Path, inodes: bool, workers: Sequence[PodWorker], stats: Stats
+    ) -> tuple[Counter[str], Counter[str]]:
+        """Return the bytes or inodes that each namespace uses on the file system of `disk`, and the part of them that
+        its pods' requests and its claims cover."""
         facts, device = self._facts(), os.stat(disk).st_dev
         measure, has_images = partial(_measure, device, inodes), os.stat(image_dir).st_dev == device
-        excess = Counter(self._image_bytes if has_images and not inodes else {})
-        claimed: Counter[str] = Counter()
+        totals = Counter(self._image_bytes if has_images and not inodes else {})
+        covered: Counter[str] = Counter()
 
         async def add_pod(worker: PodWorker) -> None:
             home = pod_dir(facts, worker.pod)
@@ -79,19 +80,19 @@ class DiskAccounting:
             layers = [stats[key] for key in worker.containers if key in stats and has_images]
             used += sum(layer.writable_inodes if inodes else layer.writable for layer in layers)
             requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]
-            excess[worker.namespace] += max(used - requested, 0)
+            totals[worker.namespace] += used
+            covered[worker.namespace] += min(used, requested)
 
         async def add_volume(name: str) -> None:
             record = await in_disk_thread(partial(self._volumes.record, name))
             if record is not None and (namespace := record.claim.partition("/")[0]):
                 used = await _scan_for(namespace, lambda: measure(self._volumes.expected(name)))
-                excess[namespace] += used
-                claimed[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
+                totals[namespace] += used
+                covered[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
 
         names = await in_disk_thread(self._volumes.names)
         await asyncio.gather(*map(add_pod, workers), *map(add_volume, names))
-        # Nothing checks a claim's size against the disk, so claims count as requests only up to half of it.
-        return excess - Counter({namespace: min(size, capacity // 2) for namespace, size in claimed.items()})
+        return totals, covered
 
 
 async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:

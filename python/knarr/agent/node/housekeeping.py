@@ -47,9 +47,8 @@ def measure_filesystem(folder: str | Path) -> tuple[Observation, Observation]:
     """Measure the bytes and the inodes of a directory's file system. Reserved blocks do not count as capacity."""
     disk = os.statvfs(folder)
     capacity = disk.f_blocks - disk.f_bfree + disk.f_bavail
-    return Observation(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize), Observation(
-        disk.f_favail, disk.f_files
-    )
+    space = Observation(disk.f_bavail * disk.f_frsize, capacity * disk.f_frsize)
+    return space, Observation(disk.f_favail, disk.f_files)
 
 
 class Housekeeper:
@@ -130,18 +129,18 @@ class Housekeeper:
 
     async def _measure(self) -> dict[str, Observation]:
         machine = measure(self._config.data_dir)
-        memory, pids = machine.memory_available, machine.pids_max - machine.pids
+        memory = machine.memory_available
+        pids = Observation(machine.pids_max - machine.pids, machine.pids_max)
         if self._cgroups is not None:  # The pods can reach the limits of their cgroup while the machine has room.
             facts, limits = self._facts(), unreserved(machine, self._config)
             root = root_path(facts.instance, facts.cgroup_driver)
-            if limits["pid"] > machine.pids_max // 2:  # A smaller pool might always be below the threshold.
-                pids = min(pids, max(limits["pid"] - self._cgroups.processes(root), 0))
+            pool = limits["pid"]
+            # A fixed threshold may be meant for the whole machine, and a small pool would always be below it.
+            if pressure.threshold_value(self._thresholds.get(pressure.PIDS, "0"), pool) < pool // 2:
+                pids = Observation(min(pids.available, max(pool - self._cgroups.processes(root), 0)), pool)
             if limits["memory"] < machine.memory:
                 memory = min(memory, max(limits["memory"] - self._cgroups.working_set(root), 0))
-        seen = {
-            pressure.MEMORY: Observation(memory, machine.memory),
-            pressure.PIDS: Observation(pids, machine.pids_max),
-        }
+        seen = {pressure.MEMORY: Observation(memory, machine.memory), pressure.PIDS: pids}
         for name, directory in (await self._directories()).items():
             seen[f"{name}.available"], seen[f"{name}.inodesFree"] = measure_filesystem(directory)
         # Some file systems allocate inodes on demand, and report a capacity of 0.
@@ -165,17 +164,18 @@ class Housekeeper:
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
             directories = await self._directories()
             disk, images = directories[signal.partition(".")[0]], directories["imagefs"]
-            excess = await self._disk.namespace_excess(disk, images, capacity, name == "inodes", self._workers(), stats)
+            used, requested = await self._disk.namespace_usage(disk, images, name == "inodes", self._workers(), stats)
         else:
-            usages, excess = [self._usage(worker, stats) for worker in running], Counter()
+            usages = [self._usage(worker, stats) for worker in running]
+            used, requested = Counter(), Counter()
             for usage in usages if signal == pressure.PIDS else ():
-                excess[usage.namespace] += usage.processes
-        if victims := pressure.select_victims(pressure.rank(signal, usages), excess, capacity):
+                used[usage.namespace] += usage.processes
+        if victims := pressure.select_victims(pressure.rank(signal, usages), used, requested, capacity):
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
             worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
             return
         log.warning("no pod to evict", extra={"resource": name})
-        for namespace, _ in excess.most_common(1):
+        for namespace, _ in used.most_common(1):
             text = f"No pod can be evicted to reclaim {name}. The namespace {namespace} uses the most"
             self._recorder.node("Warning", "NoPodToEvict", text)
 

@@ -31,8 +31,8 @@ MEMORY_PRESSURE, DISK_PRESSURE, PID_PRESSURE = "MemoryPressure", "DiskPressure",
 _CONDITIONS = {MEMORY: MEMORY_PRESSURE, PIDS: PID_PRESSURE}
 _RESOURCES = {MEMORY: "memory", PIDS: "pids", "nodefs.inodesFree": "inodes", "imagefs.inodesFree": "inodes"}
 MEMORY_TAINT = {"key": "node.kubernetes.io/memory-pressure", "effect": "NoSchedule"}
-HOG_FRACTION, MODEST_FRACTION = 0.10, 0.05
-"""Fractions of a resource's capacity that a namespace uses beyond its requests; see `select_victims`."""
+HOG_FRACTION, MODEST_FRACTION, NEGLIGIBLE_FRACTION = 0.10, 0.05, 0.01
+"""Fractions of a resource's capacity that a namespace uses; see `select_victims`."""
 TRANSITION_SECONDS = 300.0
 """How long a pressure is reported after it has ended."""
 
@@ -116,12 +116,18 @@ def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     return sorted(pods, key=order)
 
 
-def select_victims(ranked: Sequence[Usage], excess: Mapping[str, int], capacity: int) -> list[Usage]:
+def select_victims(
+    ranked: Sequence[Usage], used: Mapping[str, int], requested: Mapping[str, int], capacity: int
+) -> list[Usage]:
     """If a namespace hogs the resource, put its pods first and leave out those of modest namespaces. They are spared
-    even if the hog has no pod to evict. `excess` is what each namespace uses beyond its requests."""
+    even if the hog has no pod to evict. `requested` is the part of each namespace's usage that its requests cover."""
     victims = [usage for usage in ranked if not is_critical(usage.pod)]
-    if max(excess.values(), default=0) < capacity * HOG_FRACTION:
+    if max(used.values(), default=0) < capacity * HOG_FRACTION:
         return victims
+    # A tenant chooses its own requests, so they cover at most half of the resource.
+    excess = {name: amount - min(requested.get(name, 0), capacity // 2) for name, amount in used.items()}
+    if max(excess.values()) < capacity * HOG_FRACTION:
+        return [usage for usage in victims if used.get(usage.namespace, 0) >= capacity * NEGLIGIBLE_FRACTION]
     large = (usage for usage in victims if excess.get(usage.namespace, 0) >= capacity * MODEST_FRACTION)
     return sorted(large, key=lambda usage: -excess[usage.namespace])
 

@@ -274,6 +274,7 @@ class PodActions:
         try:
             spec = self._starter.sandbox_request(self.pod, facts, attempt)
             if shared.pid_shares is not None:
+                shared.pid_shares.check_room(spec.cgroup_parent)
                 await shared.pid_shares.configure_pod(spec.cgroup_parent, pod_limits(self.pod))
             self._starter.prepare_pod(self.pod, facts)
             spec = replace(spec, runtime_handler=await self._runtime_handler())
