@@ -52,6 +52,7 @@ IMPORTERS = {
     "controllers/runtime": "views",
     "dashboard/overview.py": "views of all nodes and pods",
     "logs/query.py": "the check of a log search",
+    "kits/log_format.py": "the level of the core's log",
     "kits/process_metrics.py": "the metrics that the core keeps for a process, and the dates of certificates",
     "kits/text/quantity.py": "quantities",
     "load": "nodes, requests and watches of a load test",

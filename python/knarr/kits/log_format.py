@@ -45,7 +45,15 @@ def log_to_stderr(level: str = "info") -> None:
     logging.basicConfig(level=LEVELS[level], handlers=[handler])
 
 
-def set_level(level: str) -> None:
-    """Set this process's level to one of LEVELS. Libraries log no debug lines, which might contain credentials."""
+def set_python_level(level: str) -> None:
+    """Set Python's level to one of LEVELS. Libraries log no debug lines, which might contain credentials."""
     logging.getLogger().setLevel(max(LEVELS[level], logging.INFO))
     logging.getLogger("knarr").setLevel(LEVELS[level])
+
+
+def set_level(level: str) -> None:
+    """Set the level of Python and of the core."""
+    from knarr._core import set_log_level  # imported late, because the supervisor does not load the core
+
+    set_python_level(level)
+    set_log_level(level)

@@ -102,7 +102,7 @@ class Supervisor:
         """Start everything and run until SIGTERM or SIGINT. Raises Refusal if a role cannot start."""
         self.take_lock()
         self.config.paths.log_level.unlink(missing_ok=True)
-        log_format.set_level(self.config.log_level)
+        log_format.set_python_level(self.config.log_level)
         self.watch_signals()
         failures.forget_refusal(self.config, failures.UP)
         try:
@@ -293,7 +293,7 @@ class Supervisor:
         if self.wake:
             poll.register(self.wake[0], select.POLLIN)
         events = poll.poll(self.poll_timeout_ms())
-        log_format.set_level(log_level.read(self.config))
+        log_format.set_python_level(log_level.read(self.config))
         for descriptor, _ in events:
             if self.wake and descriptor == self.wake[0]:
                 os.read(descriptor, 512)
