@@ -28,6 +28,7 @@ _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector o
 #: Words of the scheduler, the finding's reason, and what to do. The scheduler filters in the reverse order, so the
 #: first match is about the nodes that came closest. Source: kube-scheduler `pkg/scheduler/framework/plugins`.
 _OBSTACLES: Final = (
+    ("the pod has more than", "Unschedulable", "shorten that list in the pod's spec"),
     ("anti-affinity", "PodAntiAffinity", "add nodes, run fewer replicas, or make the anti-affinity a preference"),
     ("pod affinity", "PodAffinity", "start the pods that its podAffinity selects, or make it a preference"),
     ("topology spread", "TopologySpread", "add or label nodes, raise maxSkew, or use ScheduleAnyway"),

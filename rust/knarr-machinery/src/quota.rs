@@ -40,6 +40,8 @@ pub(crate) struct Quota {
     pub objects: OnceLock<Arc<LiveBytes>>,
     /// A leaky bucket of written bytes for each namespace.
     pub recent_writes: Mutex<BTreeMap<Vec<u8>, usize>>,
+    /// The bytes that each namespace has written in this second although the history was too large.
+    pub overdrafts: Mutex<BTreeMap<Vec<u8>, usize>>,
 }
 
 /// The bytes that a write in progress may add. They count until this is dropped.
@@ -72,6 +74,7 @@ impl Quota {
             events: LiveBytes::of_events(store),
             objects: OnceLock::new(),
             recent_writes: Mutex::default(),
+            overdrafts: Mutex::default(),
         }
     }
 

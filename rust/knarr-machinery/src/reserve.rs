@@ -52,6 +52,8 @@ const LEASES: &[u8] = b"coordination.k8s.io/leases/";
 const SHARE_FACTOR: usize = 8;
 /// One namespace needs at least this long to write as many bytes as the history holds.
 const HISTORY_FILL_SECONDS: usize = 10;
+/// What each namespace may write in a second while the history waits for its compaction.
+const OVERDRAFT_BYTES_MAX: usize = 256 << 10;
 /// A tenant's writes up to this size, such as Leases, are limited only by its request rate.
 pub(crate) const UNMETERED_BYTES_MAX: usize = 2 << 10;
 
@@ -220,6 +222,19 @@ impl Machinery {
             *bytes = bytes.saturating_sub(allowance);
             *bytes > 0
         });
+        self.quota.overdrafts.lock().clear();
+    }
+
+    /// Returns whether the put fits its namespace's overdraft. Deletions are never refused, so one namespace can overfill
+    /// the history, and that must not stop the others.
+    fn charge_overdraft(&self, put: &Put<'_>) -> bool {
+        let mut overdrafts = self.quota.overdrafts.lock();
+        let bytes = overdrafts.entry(namespace_of(put.key).to_vec()).or_default();
+        let fits = *bytes + put.value.len() <= OVERDRAFT_BYTES_MAX;
+        if fits {
+            *bytes += put.value.len();
+        }
+        fits
     }
 
     fn try_reserve(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
@@ -232,6 +247,7 @@ impl Machinery {
             && !put.begins_deletion()
             && (put.value.len() > RESERVED_WRITE_BYTES_MAX
                 || matches!(put.priority(), Priority::Ordinary | Priority::Update))
+            && !self.charge_overdraft(put)
         {
             return Err(Status::too_many_requests("the store is compacting its history; try again", 1));
         }

@@ -47,6 +47,22 @@ fn a_namespace_that_floods_the_history_is_slowed_down_alone() {
 }
 
 #[test]
+fn others_still_write_after_one_namespace_has_overfilled_the_history_by_deleting() {
+    let world = world();
+    world.machinery.set_quota(64 << 20);
+    let sized =
+        |number, bytes| format!(r#"{{"metadata":{{"name":"m{number}"}},"data":{{"a":"{}"}}}}"#, "x".repeat(bytes));
+    for number in 0..54 {
+        world.ok("POST configmaps", &sized(number, 1_000_000));
+    }
+    world.ok("DELETE configmaps?propagationPolicy=Foreground", "");
+    let (count, refusal) = until_refused(&world, 10, "POST other:configmaps", |number| sized(number, 50_000));
+    assert_eq!((count, refusal.as_str()), (5, "429 the store is compacting its history; try again"));
+    run(world.machinery.tick());
+    world.ok("POST other:configmaps", &sized(count, 50_000));
+}
+
+#[test]
 fn a_namespace_does_not_get_the_last_addresses_or_node_ports() {
     for (kind, share) in [("ClusterIP", 254 * 16 / 17), ("NodePort", 100 * 16 / 17)] {
         let world = world();
