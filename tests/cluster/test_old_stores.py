@@ -7,13 +7,16 @@ from __future__ import annotations
 import base64
 import json
 import tarfile
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
 import pytest
+from knarr._core import LogExport
 from knarr.cluster.config import load
 from knarr.cluster.pki import host_certificates
 
+from tests.compatibility.old_stores import log_store
 from tests.compatibility.old_stores.dump import ADDRESS, WAIT_SECONDS, call_etcd, get, serving
 from tests.support import raft_port
 from tests.support.clusters import KNARR, ROOT, Cluster, eventually, free_port, run
@@ -142,3 +145,25 @@ def test_an_etcd_prefix_opens_whole(release: str, tmp_path: Path) -> None:
             check_objects(master, tmp_path / "etcd.json", loaded)
             check_rules(master)
             check_encryption(master, release)
+
+
+@pytest.mark.parametrize("release", RELEASES[2:])
+def test_a_log_store_opens_whole_and_shipping_resumes(release: str, tmp_path: Path) -> None:
+    unpack(f"{release}-logs", tmp_path, "")
+    with closing(log_store.open_store(tmp_path)) as store:
+        for query, lines in json.loads((tmp_path / "searches.json").read_text()):
+            assert lines and log_store.search(store, query) == lines, query
+
+        before = log_store.search(store, {})
+        log_store.append(store, tmp_path / "running", log_store.WEB | {"attempt": 1}, 5, [b"stdout F upgraded"])
+        *old, new = log_store.search(store, {})
+        assert old == before and new["message"] == "upgraded"
+
+        export = LogExport(store, "victorialogs", "", (tmp_path / "positions").read_bytes())
+        shipped = 0
+        while any(batch := export.read()):
+            count, lost, _ = batch
+            assert lost == 0
+            shipped += count
+            export.acknowledge()
+        assert shipped == len(log_store.UNSHIPPED) + 1
