@@ -29,7 +29,7 @@ from bench.masters import Group, Host, three
 from bench.scale import usage
 from bench.scale.churning import QUIET_SECONDS
 from bench.scale.runs import Row, load
-from tests.support.etcds import etcd  # type: ignore[import-not-found]
+from tests.support.etcds import etcd
 from tests.support.http2 import Connection
 from tests.support.programs import ROOT
 

@@ -115,7 +115,7 @@ class Etcd:
     def ctl(self, *arguments: str) -> Done:
         names = {"--cacert": "ca.crt", "--cert": "etcd.crt", "--key": "etcd.key"}
         files = [each for flag, name in names.items() for each in (flag, str(self.folder / name))]
-        command = (program().with_name("etcdctl"), "--endpoints", ",".join(self.members), *files)
+        command = (str(program().with_name("etcdctl")), "--endpoints", ",".join(self.members), *files)
         return run(*self.hosts[0][1], *command, *arguments)
 
 
