@@ -109,3 +109,14 @@ async def test_a_small_pool_of_process_ids_comes_under_pressure(tmp_path: Path, 
         monkeypatch.setattr(type(node.agent.shared.cgroups), "processes", lambda *_: 195)
         await node.agent.keeper.check()
         await node.api.until(lambda: node.condition("PIDPressure")[0] == "True")
+
+
+async def test_a_deleted_file_that_is_still_open_counts_once_for_its_namespace(tmp_path: Path) -> None:
+    script = "exec 3>/tmp/x 4>&3; head -c 8000000 /dev/urandom >&3; rm /tmp/x; touch /tmp/done; sleep 600"
+    probe = {"exec": {"command": ["ls", "/tmp/done"]}, "periodSeconds": 1}
+    async with TestNode(tmp_path) as node:
+        node.run("p", {"command": ["sh", "-c", script], "readinessProbe": probe})
+        await node.until_ready("p")
+        [worker] = node.agent.workers.values()
+        used, _ = await node.agent.keeper._disk.namespace_usage(tmp_path, Path("/proc"), False, [worker], {})
+        assert 8_000_000 <= used[worker.namespace] < 16_000_000

@@ -245,6 +245,10 @@ class Cgroups:
         """The number of processes in the group and its children."""
         return _read_number(self._directory("pids", path) / "pids.current")
 
+    def members(self, path: str) -> list[int]:
+        """The ids of the processes in the group and its children."""
+        return [pid for group, _, _ in os.walk(self._directory("memory", path)) for pid in _read_pids(Path(group))]
+
     def limit_processes(self, path: str, limit: int) -> None:
         """Does nothing if the group or the controller does not exist."""
         _write(self._directory("pids", path) / "pids.max", str(limit))
@@ -294,12 +298,15 @@ def _write(path: Path, value: str, required: bool = False) -> None:
         log.debug("could not write a cgroup setting", extra={"path": path, "value": value, "error": error})
 
 
-def _kill(group: Path) -> None:
+def _read_pids(group: Path) -> list[int]:
     try:
-        pids = [int(line) for line in (group / "cgroup.procs").read_text().split()]
+        return [int(line) for line in (group / "cgroup.procs").read_text().split()]
     except OSError:
-        return
-    for pid in pids:
+        return []
+
+
+def _kill(group: Path) -> None:
+    for pid in _read_pids(group):
         try:
             os.kill(pid, signal.SIGKILL)
         except ProcessLookupError:

@@ -15,8 +15,9 @@ from knarr.kits.shares import TENANT
 from knarr.kits.text.quantity import quantity, whole
 from knarr.kits.tree import disk_usage, walk
 
+from ..host.cgroups import Cgroups
 from ..local_volumes import LocalVolumes
-from ..pods.podspec import NodeFacts, hosts_path, log_dir, pod_dir
+from ..pods.podspec import NodeFacts, cgroup, hosts_path, log_dir, pod_dir
 from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Image
@@ -28,8 +29,9 @@ Stats = Mapping[str, ContainerStats]
 
 
 class DiskAccounting:
-    def __init__(self, facts: Callable[[], NodeFacts], volumes: LocalVolumes) -> None:
+    def __init__(self, facts: Callable[[], NodeFacts], volumes: LocalVolumes, cgroups: Cgroups | None) -> None:
         self._facts, self._volumes = facts, volumes
+        self._cgroups = cgroups
         self._image_users: dict[str, set[str]] = defaultdict(set)
         self._image_bytes: Counter[str] = Counter()
 
@@ -77,6 +79,10 @@ class DiskAccounting:
             home = pod_dir(facts, worker.pod)
             paths = log_dir(facts, worker.pod), home / "volumes" / "kubernetes.io~empty-dir", home / "containers"
             used = await _scan_for(worker.namespace, lambda: sum(map(measure, (*paths, hosts_path(facts, worker.pod)))))
+            if cgroups := self._cgroups:
+                group = cgroup(worker.pod, facts)
+                sizes = await _scan_for(worker.namespace, lambda: _deleted_file_sizes(cgroups.members(group), disk))
+                used += len(sizes) if inodes else sum(sizes)
             layers = [stats[key] for key in worker.containers if key in stats and has_images]
             used += sum(layer.writable_inodes if inodes else layer.writable for layer in layers)
             requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]
@@ -99,6 +105,21 @@ async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:
     """Use a thread of this namespace. The caller must be a task of its own, because its tenant changes."""
     TENANT.set(namespace)
     return await in_disk_thread(scan, SCAN_THREADS)
+
+
+def _deleted_file_sizes(pids: Iterable[int], disk: Path) -> list[int]:
+    """Measure the deleted files on this disk that the processes still have open or mapped."""
+    # A writable layer has a device number of its own, but reports the size of the file system below it.
+    disk_blocks = os.statvfs(disk).f_blocks
+    sizes = {}
+    for directory in (f"/proc/{pid}/{name}" for pid in pids for name in ("fd", "map_files")):
+        with suppress(OSError), os.scandir(directory) as links:  # The process may end, or close a file.
+            for link in links:
+                with suppress(OSError):
+                    if os.readlink(link).endswith(" (deleted)") and os.statvfs(link).f_blocks == disk_blocks:
+                        status = link.stat()
+                        sizes[status.st_dev, status.st_ino] = status.st_blocks * 512
+    return list(sizes.values())
 
 
 def _measure(device: int, inodes: bool, path: Path) -> int:

@@ -69,7 +69,7 @@ class Housekeeper:
         self._config, self._cgroups, self._node = config, cgroups, node
         self._thresholds = pressure.THRESHOLDS if config.eviction_hard is None else config.eviction_hard
         self._remove_dead_containers = remove_dead_containers
-        self._disk = DiskAccounting(facts, volumes)
+        self._disk = DiskAccounting(facts, volumes, cgroups)
         self._images: dict[str, ImageRecord] = {}
         self._tasks = TaskSet("eviction")
         self._scans: dict[str, asyncio.Task[bool | None]] = {}
