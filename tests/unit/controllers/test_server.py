@@ -317,7 +317,8 @@ async def test_a_custom_controllers_pod_is_counted_and_loses_a_stale_condition(s
             return bool((await client.get(POD_DISRUPTION_BUDGETS, "b", namespace))["status"]["expectedPods"] == 3)
 
         async def reset() -> bool:
-            (target,) = (await client.get(PODS, "p", namespace))["status"]["conditions"]
+            conditions = (await client.get(PODS, "p", namespace))["status"]["conditions"]
+            (target,) = (each for each in conditions if each["type"] == "DisruptionTarget")
             return (target["status"], target.get("reason"), target.get("observedGeneration")) == ("False", None, 1)
 
         await until(counted)

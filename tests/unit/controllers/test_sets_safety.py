@@ -217,7 +217,7 @@ def test_deleting_pods_by_force_is_noticed() -> None:
             stateful_history(seed, faulty)
 
 
-@pytest.mark.parametrize(("skipped", "message"), [("confirm", "against the policy"), ("wrongly_owned", "is left")])
+@pytest.mark.parametrize(("skipped", "message"), [("confirm_unchanged", "against the policy"), ("wrongly_owned", "is left")])
 def test_careless_owners_of_claims_are_noticed(skipped: str, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(claims, skipped, lambda *_: [])
     with pytest.raises(AssertionError, match=message):
@@ -272,7 +272,7 @@ def test_the_update_of_a_daemonset_stays_within_its_limits() -> None:
 
 @pytest.mark.parametrize("limit", ["maxUnavailable", "maxSurge"])
 def test_overlooking_nodes_in_mid_update_is_noticed(limit: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    name = "_swap" if limit == "maxUnavailable" else "_surge"
+    name = "_delete_first" if limit == "maxUnavailable" else "_create_first"
     right = getattr(rollout, name)
 
     def faulty(pairs: dict[str, rollout.Pair], *rest: Any) -> rollout.Step:

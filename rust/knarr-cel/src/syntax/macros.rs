@@ -27,7 +27,7 @@ pub fn expand(ast: &mut Ast, at: u32, function: &str, target: Option<Id>, args: 
 fn expand_has(ast: &mut Ast, at: u32, arg: Id) -> Result<Id, Issue> {
     match ast.node(arg).clone() {
         Node::Select { operand, field, .. } => Ok(ast.add(at, Node::Select { operand, field, test: true })),
-        _ => Err(Issue::new(ast.offset(arg), "invalid argument to expand_has() macro")),
+        _ => Err(Issue::new(ast.offset(arg), "invalid argument to has() macro")),
     }
 }
 
