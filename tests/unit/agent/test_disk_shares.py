@@ -84,6 +84,16 @@ async def test_a_namespace_that_uses_almost_nothing_is_spared_beside_one_within_
     assert await evicted(node) == ["modest"]
 
 
+@pytest.mark.parametrize("claim", ["1Ki", "1Ti"])
+async def test_large_scratch_space_is_evicted_before_the_owner_of_a_larger_volume(node, claim):
+    volumes = LocalVolumes(node.config.data_dir)
+    directory = volumes.open(volumes.default / "pvc-1", Record(claim="db/data", size=claim), False)
+    (directory / "file").write_bytes(os.urandom(2800 * KIB))
+    await start(node, "db", 0)
+    await start(node, "scratch", 320)
+    assert await evicted(node) == ["scratch"]
+
+
 async def test_an_image_counts_for_the_namespace_that_uses_it(node) -> None:
     await start(node, "large", 0)
     _, container = await node.agent.runtime.containers()

@@ -3,6 +3,7 @@ of measurements and of pods; the words are kubelet's."""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import Any
 
 import pytest
@@ -131,5 +132,6 @@ def test_the_namespace_with_most_processes_is_evicted_first_whatever_its_priorit
     many = [Usage({"metadata": {"namespace": "a"}, "spec": {"priority": 10}}, processes=5)] * 3
     other = Usage({"metadata": {"namespace": "b"}, "spec": {}}, processes=9)
     ranked = pressure.rank(PIDS, [other, *many])
-    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, {}, 100) == [*many, other]
-    assert pressure.select_victims(ranked, {"a": 15, "b": 9}, {}, 1000) == [other, *many], "nobody hogs"
+    namespaces = pressure.NamespaceUsage(Counter(a=15, b=9))
+    assert pressure.select_victims(ranked, namespaces, 100) == [*many, other]
+    assert pressure.select_victims(ranked, namespaces, 1000) == [other, *many], "nobody hogs"

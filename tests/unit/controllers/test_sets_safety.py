@@ -217,7 +217,9 @@ def test_deleting_pods_by_force_is_noticed() -> None:
             stateful_history(seed, faulty)
 
 
-@pytest.mark.parametrize(("skipped", "message"), [("confirm_unchanged", "against the policy"), ("wrongly_owned", "is left")])
+@pytest.mark.parametrize(
+    ("skipped", "message"), [("confirm_unchanged", "against the policy"), ("wrongly_owned", "is left")]
+)
 def test_careless_owners_of_claims_are_noticed(skipped: str, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(claims, skipped, lambda *_: [])
     with pytest.raises(AssertionError, match=message):

@@ -22,7 +22,7 @@ from ..pods.resources import pod_total
 from ..pods.worker import PodWorker
 from ..runtime import ContainerStats, Image
 from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
-from .pressure import Usage
+from .pressure import NamespaceUsage, Usage
 
 T = TypeVar("T")
 Stats = Mapping[str, ContainerStats]
@@ -67,13 +67,11 @@ class DiskAccounting:
 
     async def namespace_usage(
         self, disk: Path, image_dir: Path, inodes: bool, workers: Sequence[PodWorker], stats: Stats
-    ) -> tuple[Counter[str], Counter[str]]:
-        """Return the bytes or inodes that each namespace uses on the file system of `disk`, and the part of them that
-        its pods' requests and its claims cover."""
+    ) -> NamespaceUsage:
+        """Return the bytes or inodes that each namespace uses on the file system of `disk`."""
         facts, device = self._facts(), os.stat(disk).st_dev
         measure, has_images = partial(_measure, device, inodes), os.stat(image_dir).st_dev == device
-        totals = Counter(self._image_bytes if has_images and not inodes else {})
-        covered: Counter[str] = Counter()
+        usage = NamespaceUsage(used=Counter(self._image_bytes if has_images and not inodes else {}))
 
         async def add_pod(worker: PodWorker) -> None:
             home = pod_dir(facts, worker.pod)
@@ -86,19 +84,20 @@ class DiskAccounting:
             layers = [stats[key] for key in worker.containers if key in stats and has_images]
             used += sum(layer.writable_inodes if inodes else layer.writable for layer in layers)
             requested = 0 if inodes else pod_total(worker.pod["spec"], "requests")["ephemeral-storage"]
-            totals[worker.namespace] += used
-            covered[worker.namespace] += min(used, requested)
+            usage.used[worker.namespace] += used
+            usage.requested[worker.namespace] += min(used, requested)
 
         async def add_volume(name: str) -> None:
             record = await in_disk_thread(partial(self._volumes.record, name))
             if record is not None and (namespace := record.claim.partition("/")[0]):
                 used = await _scan_for(namespace, lambda: measure(self._volumes.expected(name)))
-                totals[namespace] += used
-                covered[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
+                usage.used[namespace] += used
+                usage.persistent[namespace] += used
+                usage.requested[namespace] += 0 if inodes else min(used, whole(quantity(record.size or "0")))
 
         names = await in_disk_thread(self._volumes.names)
         await asyncio.gather(*map(add_pod, workers), *map(add_volume, names))
-        return totals, covered
+        return usage
 
 
 async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:

@@ -11,7 +11,6 @@ import logging
 import math
 import os
 import time
-from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -164,18 +163,18 @@ class Housekeeper:
             usages = await asyncio.gather(*(self._disk.pod_usage(worker, stats) for worker in running))
             directories = await self._directories()
             disk, images = directories[signal.partition(".")[0]], directories["imagefs"]
-            used, requested = await self._disk.namespace_usage(disk, images, name == "inodes", self._workers(), stats)
+            namespaces = await self._disk.namespace_usage(disk, images, name == "inodes", self._workers(), stats)
         else:
             usages = [self._usage(worker, stats) for worker in running]
-            used, requested = Counter(), Counter()
+            namespaces = pressure.NamespaceUsage()
             for usage in usages if signal == pressure.PIDS else ():
-                used[usage.namespace] += usage.processes
-        if victims := pressure.select_victims(pressure.rank(signal, usages), used, requested, capacity):
+                namespaces.used[usage.namespace] += usage.processes
+        if victims := pressure.select_victims(pressure.rank(signal, usages), namespaces, capacity):
             worker = next(worker for worker in running if worker.uid == victims[0].pod["metadata"]["uid"])
             worker.evict(signal, pressure.eviction_message(signal, self._thresholds, seen, victims[0]), disruption=True)
             return
         log.warning("no pod to evict", extra={"resource": name})
-        for namespace, _ in used.most_common(1):
+        for namespace, _ in namespaces.used.most_common(1):
             text = f"No pod can be evicted to reclaim {name}. The namespace {namespace} uses the most"
             self._recorder.node("Warning", "NoPodToEvict", text)
 

@@ -7,6 +7,7 @@ pkg/kubelet/apis/config/v1beta1/defaults_linux.go.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
@@ -116,20 +117,29 @@ def rank(signal: str, pods: Iterable[Usage]) -> list[Usage]:
     return sorted(pods, key=order)
 
 
-def select_victims(
-    ranked: Sequence[Usage], used: Mapping[str, int], requested: Mapping[str, int], capacity: int
-) -> list[Usage]:
+@dataclass
+class NamespaceUsage:
+    """Amounts of one resource, by namespace."""
+
+    used: Counter[str] = field(default_factory=Counter)
+    requested: Counter[str] = field(default_factory=Counter)  # The part that requests and claims cover.
+    persistent: Counter[str] = field(default_factory=Counter)  # The part in volumes, which eviction cannot free.
+
+
+def select_victims(ranked: Sequence[Usage], namespaces: NamespaceUsage, capacity: int) -> list[Usage]:
     """If a namespace hogs the resource, put its pods first and leave out those of modest namespaces. They are spared
-    even if the hog has no pod to evict. `requested` is the part of each namespace's usage that its requests cover."""
+    even if the hog has no pod to evict."""
+    used = namespaces.used
     victims = [usage for usage in ranked if not is_critical(usage.pod)]
     if max(used.values(), default=0) < capacity * HOG_FRACTION:
         return victims
     # A tenant chooses its own requests, so they cover at most half of the resource.
-    excess = {name: amount - min(requested.get(name, 0), capacity // 2) for name, amount in used.items()}
+    excess = {name: amount - min(namespaces.requested[name], capacity // 2) for name, amount in used.items()}
     if max(excess.values()) < capacity * HOG_FRACTION:
         return [usage for usage in victims if used.get(usage.namespace, 0) >= capacity * NEGLIGIBLE_FRACTION]
     large = (usage for usage in victims if excess.get(usage.namespace, 0) >= capacity * MODEST_FRACTION)
-    return sorted(large, key=lambda usage: -excess[usage.namespace])
+    freeable = {name: min(excess[name], used[name] - namespaces.persistent[name]) for name in used}
+    return sorted(large, key=lambda usage: -freeable[usage.namespace])
 
 
 def format_bytes(value: int) -> str:
