@@ -15,9 +15,9 @@ use crate::api::{
     Client, CompactionRequest, KeyValue, RangeRequest, RangeResponse, ResponseHeader, TxnRequest, TxnResponse,
 };
 
-/// A member that takes longer for a read is overloaded or cut off.
+/// The timeout of a read at one member. A slower member is overloaded or cut off.
 const READ_TIMEOUT: Duration = Duration::from_millis(1500);
-/// etcd itself gives up after 7 s.
+/// The timeout of a write, just above etcd's own 7 s.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The pause after all members have been tried.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -32,11 +32,11 @@ pub struct FailoverClient {
 /// Why a call failed.
 #[derive(Debug)]
 pub enum Failure {
-    /// No member accepted it, so nothing has happened.
+    /// No member accepted the call, so it had no effect.
     Unanswered,
-    /// It may have been executed.
+    /// The call may have been executed.
     Unknown,
-    /// etcd refused it.
+    /// etcd rejected the call.
     Refused(Status),
 }
 
@@ -50,7 +50,7 @@ impl From<Failure> for StoreError {
     }
 }
 
-/// etcd's errors are told apart by their text: the code is the same for many (etcd `rpctypes/error.go`).
+/// Converts an etcd error by its text, because many errors share one code (etcd `rpctypes/error.go`).
 pub fn to_store_error(status: &Status) -> StoreError {
     let text = status.message();
     let says = |part: &str| text.contains(part);
@@ -75,9 +75,9 @@ pub fn is_denied(status: &Status) -> bool {
     status.code() == Code::PermissionDenied || status.message().ends_with(": permission denied")
 }
 
-/// What a failed call means for the next step.
+/// Whether a failed call can be retried.
 enum FailureKind {
-    /// Nothing was sent, or nothing was done with it.
+    /// The call was not sent or not executed.
     Retryable,
     Unknown,
     Refused,
@@ -134,7 +134,7 @@ impl FailoverClient {
         &self.members
     }
 
-    /// The member in use, and its number.
+    /// The index and channel of the member in use.
     pub fn current(&self) -> (usize, Channel) {
         let at = self.at.load(Ordering::Relaxed) % self.members.len();
         (at, self.members[at].1.clone())
@@ -147,7 +147,7 @@ impl FailoverClient {
         tracing::debug!(address = self.members[failed].0, "call to etcd failed");
     }
 
-    /// A call that may be repeated. Asks one member after the other for up to `limit`.
+    /// Runs an idempotent call, and retries it at one member after the other for up to `limit`.
     pub async fn read<T, F: Future<Output = Result<T, Status>>>(
         &self,
         limit: Duration,
@@ -184,7 +184,7 @@ impl FailoverClient {
         }
     }
 
-    /// A call that must not be executed twice.
+    /// Runs a call at most once: it is retried only if it certainly was not executed.
     pub async fn write<T, F: Future<Output = Result<T, Status>>>(
         &self,
         call: impl Fn(Channel) -> F,

@@ -9,7 +9,7 @@ use tonic::transport::{Channel, Endpoint};
 use crate::error::{ConnectError, root_cause};
 use crate::tls::{Connector, TlsFiles};
 
-/// etcd closes connections that send keep-alive pings more often than every 5 s.
+/// The ping interval. etcd closes connections that ping more often than every 5 s.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(6);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes in flight on a connection; the default of 64 kB slows down large lists.
@@ -20,7 +20,7 @@ const WINDOW_BYTES: u32 = 4 << 20;
 pub struct Options {
     /// HOST:PORT of one or more members.
     pub members: Vec<String>,
-    /// None: without TLS.
+    /// The TLS certificates; None disables TLS.
     pub tls: Option<TlsFiles>,
     /// The prefix of all keys. It begins with a slash, and does not end in one.
     pub prefix: String,

@@ -30,13 +30,13 @@ const GAP_MAX: u64 = 500_000_000;
 const BATCH_BYTES: usize = 512 << 10;
 const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
-/// What was copied.
+/// A summary of a completed copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CopyReport {
     pub records: u64,
     /// The revision of the copy.
     pub revision: Revision,
-    /// Whether every record has the revision that it had.
+    /// Whether every record kept its original revision.
     pub kept: bool,
 }
 
@@ -82,7 +82,7 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
         })?;
         newest = newest.max(revision);
     }
-    // Two spaces may have used the same revision.
+    // Merge the spaces by revision. Records of both may have the same revision.
     records.sort_by_key(|(_, record)| record.mod_revision);
     Worker::start()?.handle.block_on(write(records, newest, options))
 }
@@ -110,7 +110,7 @@ impl Target {
         if next { Ok(()) } else { Err(CopyError::Busy) }
     }
 
-    /// Creates revisions up to `end`.
+    /// Writes the filler key until etcd reaches revision `end`.
     async fn fill(&mut self, end: Revision) -> Result<(), CopyError> {
         while self.at < end {
             let mut running = JoinSet::new();
@@ -199,7 +199,7 @@ async fn write(records: Records, newest: Revision, options: &Options) -> Result<
         ..TxnRequest::default()
     };
     let revision = revision_of(calls.txn(finish).await?.header.as_ref());
-    // Watches from before the copy cannot be continued, because deletions were not copied.
+    // Compact, so that watches from before the copy cannot resume: deletions were not copied.
     calls.compact(RESPONSE_TIMEOUT, revision).await?;
     Ok(CopyReport { records: records.len() as u64, revision, kept })
 }

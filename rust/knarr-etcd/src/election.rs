@@ -10,8 +10,7 @@
 //!                  '------- lease lost ------ lead (term = creation revision)
 //! ```
 //!
-//! A leader that is cut off does not act next to its successor, whatever its clock says: each of its writes compares
-//! the term.
+//! A deposed leader cannot write, whatever its clock says, because each of its writes compares the term.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -40,7 +40,7 @@ const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
 
 /// Why a watch has ended.
 enum WatchEnd {
-    /// It can be continued.
+    /// The watch can be reopened at the next revision.
     Resumable,
     /// Changes are missing, for this reason.
     Lost(String),
@@ -100,7 +100,7 @@ impl Shared {
         let mut answer: RangeResponse = pages.read(&self.client, rest(from)).await?;
         while answer.more {
             from = answer.kvs.last().map(|last| [&last.key[..], b"\0"].concat().into()).unwrap_or_default();
-            // The next page is on its way while this one is added.
+            // Fetch the next page while loading the current one.
             let (next, ()) = tokio::join!(pages.read(&self.client, rest(from)), async { self.load_page(answer.kvs) });
             answer = next?;
         }
@@ -212,7 +212,7 @@ impl Shared {
         }
     }
 
-    /// Whether etcd still has the history that was applied here. A restored one may not.
+    /// Checks that etcd still has the history that was applied here. A restore from a backup can lose it.
     async fn check_history(&self) -> Result<(), String> {
         let (last, applied) = (self.last_change(), self.progress.applied());
         let key = last.as_ref().map_or_else(|| self.layout.cluster(), |(key, _)| key.clone());
@@ -233,7 +233,7 @@ impl Shared {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
                 if found == revision.0.cast_signed() { Ok(()) } else { Err(restored()) }
             }
-            // Nobody responds, or it is compacted; if that matters, the watch reports it.
+            // etcd is unreachable or the revision is compacted. The watch reports either if it matters.
             Err(_) => Ok(()),
         }
     }

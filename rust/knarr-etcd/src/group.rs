@@ -15,7 +15,7 @@ pub struct Master {
     pub leads: bool,
 }
 
-/// What a master knows of the others and of itself.
+/// This master's view of the running masters and of its own state.
 #[derive(Debug, Default)]
 pub struct Group {
     /// The leader's name and term.
@@ -33,7 +33,7 @@ pub struct Group {
     pub serves: bool,
 }
 
-/// What a master knows of the key `sole`, whose owner may read from memory.
+/// The state of the key `sole`, whose owner may read from memory.
 #[derive(Debug, Default)]
 pub struct ReadLease {
     /// The lease of its owner, and the revision in which it was created.
@@ -52,7 +52,7 @@ pub enum ReadLeaseStep {
     Delete(Revision),
 }
 
-/// A master is identified by its name, so that it has the same number after a restart.
+/// Hashes a master's name to its id, so that the id survives a restart.
 fn id_of(name: &str) -> MemberId {
     MemberId(name.bytes().fold(0, |hash, byte| mix(hash ^ u64::from(byte))) >> 16)
 }
@@ -75,7 +75,7 @@ impl Group {
             member: id_of(name),
             term: leader.map_or(Term(0), |(_, term)| *term),
             leader: leader.map(|(leader, _)| id_of(leader)),
-            // The key arrives with the watch, so everything before it is applied.
+            // The leader key arrives through the watch, so all earlier revisions are applied.
             leads: self.serves && self.lease != 0 && leader.is_some_and(|(leader, _)| leader == name),
             serves: self.serves,
             alone: false,

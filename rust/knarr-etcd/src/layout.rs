@@ -23,7 +23,7 @@ pub struct Layout {
     prefix: String,
 }
 
-/// What a key in etcd is.
+/// The role of a key under the prefix.
 #[derive(Debug, PartialEq, Eq)]
 pub enum KeyKind {
     Record(KeySpace, Bytes),
@@ -67,7 +67,7 @@ impl Layout {
         [self.prefix.as_bytes(), place.as_bytes(), key].concat().into()
     }
 
-    /// Everything under the prefix.
+    /// The key range of everything under the prefix.
     pub fn all(&self) -> (Bytes, Bytes) {
         let from = self.join("/", b"");
         let to = prefix_end(&from);
@@ -78,7 +78,7 @@ impl Layout {
         self.join("/cluster", b"")
     }
 
-    /// Written only to create revisions; see `copy.rs`.
+    /// The key that is written only to advance etcd's revision; see `copy.rs`.
     pub fn filler_key(&self) -> Bytes {
         self.join("/copy", b"")
     }

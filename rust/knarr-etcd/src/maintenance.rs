@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Shared {
-    /// Runs until the store is closed.
+    /// Runs the periodic maintenance until the store is closed.
     pub async fn maintain(self: Arc<Self>) {
         // When each revision was current, oldest first.
         let mut samples: VecDeque<(Instant, Revision)> = VecDeque::new();
@@ -50,7 +50,7 @@ impl Shared {
                 KeySpace::ALL.into_iter().for_each(|space| self.machine.compact(space, revision));
             }
             let shared = Arc::clone(&self);
-            // Compressing old versions takes a while, and nobody should wait for it.
+            // Compress old versions on another thread, so that requests are not blocked.
             let _ = tokio::task::spawn_blocking(move || shared.machine.maintain(|_| settled)).await;
             if !self.standing.borrow().leads {
                 continue;

@@ -8,7 +8,7 @@ use tonic::transport::Channel;
 use crate::api::{Client, StatusRequest};
 use crate::client::{FailoverClient, is_denied, require_leader};
 
-/// A member that needs longer is reported as not responding.
+/// The timeout of a status request. A slower member is reported as not responding.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A member of etcd at one of the given addresses.
@@ -24,11 +24,11 @@ pub struct Member {
     pub version: String,
     /// The size of its database.
     pub bytes: u64,
-    /// What is wrong; empty if nothing is.
+    /// The member's error message; empty if it is healthy.
     pub problem: String,
 }
 
-/// Asks all members at once.
+/// Fetches the status of all members concurrently.
 pub async fn list(calls: &FailoverClient) -> Vec<Member> {
     let asked: Vec<_> = calls
         .members()
@@ -59,7 +59,7 @@ async fn fetch_status(address: String, channel: Channel) -> Member {
             }
         }
         Ok(Err(status)) if is_denied(&status) => {
-            // A member checks that it has a leader before it checks the user.
+            // Ask again with `require_leader`: etcd checks for a leader before it checks permissions.
             let again = timeout(RESPONSE_TIMEOUT, client.status(require_leader(StatusRequest {}))).await;
             let healthy = matches!(again, Ok(Err(status)) if is_denied(&status));
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();

@@ -158,7 +158,7 @@ pub async fn claim(calls: &FailoverClient, layout: &Layout, options: &Options) -
         failure: Vec::new(),
     };
     match calls.txn(request).await {
-        // Somebody else may have been faster, or the outcome is unknown.
+        // Read the marker back: another cluster may have won the race, or the outcome is unknown.
         Ok(_) | Err(Failure::Unknown) => {
             if inspect(calls, layout, options).await? {
                 return Ok(());

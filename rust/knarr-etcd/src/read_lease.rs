@@ -1,4 +1,4 @@
-//! Reads that do not ask etcd, for a master that is the only one.
+//! The read lease, which lets a cluster's only master read from memory without asking etcd.
 //!
 //! A read must include everything that was acknowledged before it began. Other masters may have acknowledged writes
 //! that have not arrived here yet, so a master asks etcd for its revision first. The owner of the key `sole` need not:
@@ -42,7 +42,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Revisions that etcd has reported, in order, until they may be applied.
 pub struct RevisionQueue<T> {
     waiting: VecDeque<(Revision, T, bool)>,
-    /// How many of them delete the key.
+    /// How many queued revisions delete the key `sole`.
     deletions: usize,
 }
 
@@ -53,13 +53,13 @@ impl<T> Default for RevisionQueue<T> {
 }
 
 impl<T> RevisionQueue<T> {
-    /// `deletes`: the revision deletes the key.
+    /// Queues a revision. `deletes` says whether it deletes the key `sole`.
     pub fn push(&mut self, revision: Revision, changes: T, deletes: bool) {
         self.deletions += usize::from(deletes);
         self.waiting.push_back((revision, changes, deletes));
     }
 
-    /// The next revision to apply. `barred`: another master owns the key according to what is applied.
+    /// Pops the next revision to apply. If `barred` (another master owns `sole`), waits for a queued deletion.
     pub fn take(&mut self, barred: bool) -> Option<(Revision, T)> {
         if barred && self.deletions == 0 {
             return None;
@@ -69,14 +69,14 @@ impl<T> RevisionQueue<T> {
         Some((revision, changes))
     }
 
-    /// The newest revision that waits; 0 if none does.
+    /// The newest queued revision; 0 if the queue is empty.
     pub fn newest(&self) -> Revision {
         self.waiting.back().map_or(Revision(0), |(revision, ..)| *revision)
     }
 }
 
 impl Shared {
-    /// Creates or deletes the key, if that is due.
+    /// Creates the key `sole` when this master is alone, and deletes it when another joins.
     pub async fn reconcile_read_lease(&self) {
         let (step, lease) = {
             let mut group = self.group.lock();
@@ -102,7 +102,7 @@ impl Shared {
             ..Compare::default()
         };
         let success = vec![RequestOp { request: Some(request) }];
-        // The watch reports the result. If there is none, this is done again with the next renewal.
+        // The watch reports the result. A failed write is retried at the next renewal.
         let _ = self.client.txn(TxnRequest { compare: vec![unchanged], success, failure: Vec::new() }).await;
     }
 
@@ -113,8 +113,8 @@ impl Shared {
         if self.group.lock().read_lease.owner.is_none_or(|(owner, _)| owner != lease) {
             return Ok(());
         }
-        // A member that no longer leads etcd, but does not know it yet, renews leases without effect. It cannot respond
-        // to this read, and the other members are in a later term.
+        // Confirm the renewal with a read in the same term. A deposed etcd leader may still renew leases, without
+        // effect, but it cannot serve this read, and the other members are in a later term.
         let request = RangeRequest { key: self.layout.sole_key(), count_only: true, ..RangeRequest::default() };
         if let Ok(read) = self.client.range(RESPONSE_TIMEOUT, request).await {
             let term = |header: Option<&ResponseHeader>| header.map(|header| header.raft_term);

@@ -1,4 +1,4 @@
-//! What calls and background tasks share: the connections, the state in memory, and what is known of the other masters.
+//! The state shared by requests and background tasks: the connections, the mirrored data, and the list of masters.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -30,11 +30,11 @@ pub(crate) struct Shared {
     pub client: FailoverClient,
     pub machine: Machine,
     pub progress: Progress,
-    /// Somebody waits for a revision that the watch may not report by itself.
+    /// Signaled when a caller waits for a revision that the watch may not report by itself.
     pub progress_requested: Notify,
     pub counters: KeyLocks,
     pub group: Mutex<Group>,
-    /// The leader, the masters or the owner of the key `sole` have changed.
+    /// Signaled when the leader, the masters or the owner of the key `sole` change.
     pub group_changed: Notify,
     pub standing: watch::Sender<Standing>,
     pub writes: AtomicU64,

@@ -42,15 +42,14 @@ pub struct Stats {
 pub struct EtcdStore {
     shared: Arc<Shared>,
     handle: Handle,
-    /// None once it is closed.
+    /// The background thread; None once the store is closed.
     worker: Mutex<Option<Worker>>,
 }
 
 /// The thread for everything that concerns etcd. It ends when this is dropped.
 ///
-/// With a second thread, each write would wake threads more often, which costs more than it gains. And unlike one of
-/// tokio's multi-threaded runtime, it runs all waiting calls before it writes to the connection, so that they share a
-/// packet.
+/// One thread is faster than two, which would need more wake-ups per write. Unlike tokio's multi-threaded runtime, it
+/// also runs all waiting calls before it writes to the connection, so that they share a packet.
 pub(crate) struct Worker {
     pub handle: Handle,
     _running: oneshot::Sender<()>,
@@ -96,7 +95,7 @@ impl EtcdStore {
             tokio::spawn(shared.clone().run_elections());
             tokio::spawn(shared.clone().maintain());
             shared.catch_up(current).await.map_err(|failure| to_connect_error(&shared.client, failure))?;
-            // If the only master has died, reads are blocked until its lease expires.
+            // Retry: if the only master has died, reads are blocked until its lease expires.
             let begin = Instant::now();
             while let Err(error) = shared.barrier().await {
                 if error != StoreError::NoLeader || begin.elapsed() > ELECTION_TIMEOUT {
@@ -104,7 +103,7 @@ impl EtcdStore {
                     return Err(ConnectError::Unreachable { address, why: error.to_string() });
                 }
             }
-            // A single master leads when this returns, because its server creates the first objects then.
+            // Wait for a leader, because the server creates its first objects right after opening.
             let led =
                 async { shared.standing.subscribe().wait_for(|standing| standing.leader.is_some()).await.is_ok() };
             let _ = timeout(ELECTION_TIMEOUT, led).await;
@@ -121,7 +120,7 @@ impl EtcdStore {
     pub fn close(&self) {
         let Some(worker) = self.worker.lock().take() else { return };
         let (shared, (done, resigned)) = (self.shared.clone(), std::sync::mpsc::channel());
-        // The caller may be on a thread of another runtime, which cannot wait for a future here.
+        // Wait on a channel: the caller may be inside another runtime, where `block_on` would panic.
         worker.handle.spawn(async move {
             shared.resign().await;
             let _ = done.send(());
@@ -163,7 +162,7 @@ impl EtcdStore {
         Box::pin(async move { listed.await.unwrap_or_default() })
     }
 
-    /// Runs `work` on the store's own threads, even if the caller stops waiting.
+    /// Runs `work` on the store's own thread, even if the caller stops waiting.
     fn call<T: Send + 'static>(
         &self,
         work: impl Future<Output = Result<T, StoreError>> + Send + 'static,

@@ -68,7 +68,7 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let host = member.host().unwrap_or_default().trim_matches(['[', ']']);
             let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-            // It tries IPv4 too if a name's IPv6 address is slow to respond.
+            // `HttpConnector` also tries IPv4 if a name's IPv6 address is slow to respond.
             let mut tcp = HttpConnector::new();
             tcp.set_nodelay(true);
             let stream = tcp.call(member).await.map_err(io::Error::other)?.into_inner();

@@ -37,7 +37,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(8);
 pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, StoreError> {
     check_txn(&txn)?;
     let counters: Vec<&Bytes> = txn.then.iter().chain(&txn.otherwise).filter_map(counter_key).collect();
-    // Additions to one counter are serialized, because all but one of concurrent ones would conflict.
+    // Serialize additions to the same counter, because concurrent additions would conflict.
     let _guards = shared.counters.lock(&counters).await;
     let plain = counters.is_empty()
         && !txn.otherwise.iter().any(is_write)
@@ -56,7 +56,7 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
         let answer = shared.client.txn(plan.request).await.map_err(|failure| txn_error(failure, &txn))?;
         let revision = revision_of(answer.header.as_ref());
         if !answer.succeeded || !plan.writes {
-            // The revision may be that of keys that the watch does not report.
+            // Request progress, because this revision may have changed only keys outside the watch.
             shared.request_progress(revision);
         }
         wait_until_applied(shared, revision).await?;
@@ -103,7 +103,7 @@ fn txn_error(failure: Failure, txn: &Txn) -> StoreError {
     }
 }
 
-/// The current term, if a leader of an earlier one decided on the transaction.
+/// Returns the current term if the transaction is fenced to a different term.
 fn superseding_term(shared: &Shared, txn: &Txn) -> Option<Term> {
     let term = shared.term();
     let of_another = |compare: &Compare| matches!(compare, Compare::Term { term: of } if *of != term);
@@ -141,7 +141,7 @@ impl Plan {
         }
     }
 
-    /// Decides on the state in memory, and compares the revision of every key that this depends on.
+    /// Evaluates the conditions in memory, and makes etcd compare the revision of every key that was read.
     fn optimistic(layout: &Layout, machine: &Machine, txn: &Txn) -> Result<Self, StoreError> {
         let at = machine.revision(txn.space);
         let succeeds = machine.evaluate_at(txn.space, &txn.compare, at)?;

@@ -6,7 +6,7 @@ use knarr_base::{LogIndex, MemberId};
 use crate::error::OpenError;
 use crate::identity::Identity;
 
-/// A member and an entry that it had applied.
+/// A member's identity and the last entry that it is known to have applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The id of its group.
@@ -30,7 +30,7 @@ impl Checkpoint {
         }
     }
 
-    /// An applied entry is committed, and so is never removed from the end of the log.
+    /// Detects a rollback: the log must reach the applied entry, because committed entries are never truncated.
     pub(crate) fn check_last(&self, last: LogIndex) -> Result<(), OpenError> {
         if last < self.applied { Err(OpenError::RolledBack { last, applied: self.applied }) } else { Ok(()) }
     }

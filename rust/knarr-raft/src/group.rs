@@ -45,7 +45,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// A group of one.
+    /// The options for a single-member group.
     #[must_use]
     pub fn alone() -> Self {
         Self {
@@ -60,11 +60,11 @@ impl Options {
 /// A committed entry. Raft's own entries and changes of members have empty data; they count as entries too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its position; there are no gaps.
+    /// The entry's position in the log; there are no gaps.
     pub index: LogIndex,
     /// The term of the leader that wrote it.
     pub term: Term,
-    /// What was proposed.
+    /// The proposed payload.
     pub data: Bytes,
 }
 
@@ -85,20 +85,20 @@ pub struct OpenedGroup {
     pub group: Group,
     /// The pages of the newest snapshot; None for a new store.
     pub pages: Option<Vec<Bytes>>,
-    /// Bytes of its file.
+    /// The size of the snapshot file.
     pub snapshot_bytes: u64,
 }
 
-/// What a leader knows about another member.
+/// The leader's view of another member's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The last entry that it certainly has.
+    /// The last entry that the member has confirmed.
     pub matched: LogIndex,
     /// Ticks since its last message; None: never.
     pub silent_ticks: Option<u64>,
 }
 
-/// One member.
+/// One member's Raft node, with its log and snapshots.
 pub struct Group {
     node: RawNode<Tail>,
     log: Log,
@@ -220,7 +220,7 @@ impl Group {
 
     /// Starts an election. A single member does this immediately; [`Group::process_ready`] then carries it out.
     pub fn campaign(&mut self) {
-        // The Raft library would let a learner campaign, and panic if it won.
+        // Only voters campaign. The Raft library would let a learner do so, and panic if it won.
         if self.node.raft.promotable() {
             let _ = self.node.campaign(); // refused if it already leads
         }
@@ -234,7 +234,7 @@ impl Group {
         self.log_silent_peers();
     }
 
-    /// Raft draws election timeouts from the thread's random generator; a replay needs them from ours.
+    /// Redraws the election timeout from the seeded generator. Raft's own choice cannot be replayed.
     fn draw_timeout(&mut self) {
         let raft = &mut self.node.raft;
         if (raft.term, raft.state, raft.randomized_election_timeout()) != self.election_timeout {
@@ -255,13 +255,13 @@ impl Group {
         StoredHardState { term: hard.term, vote: hard.vote, commit: hard.commit }
     }
 
-    /// This member, and the group at the beginning of the log.
+    /// This member's id and the group's initial membership.
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.identity
     }
 
-    /// The group as of the last returned entry.
+    /// The membership as of the last applied entry.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.membership
@@ -273,7 +273,7 @@ impl Group {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Whether it leads and has returned everything that was committed in earlier terms.
+    /// Whether this member leads and has applied all entries of earlier terms.
     #[must_use]
     pub fn is_established_leader(&self) -> bool {
         self.leads() && self.applied_term == self.term()
@@ -291,7 +291,7 @@ impl Group {
         Term(self.node.raft.term)
     }
 
-    /// The last returned entry.
+    /// The index of the last entry that [`Group::process_ready`] returned.
     #[must_use]
     pub fn applied(&self) -> LogIndex {
         self.applied
@@ -364,7 +364,7 @@ impl Group {
         let snapshot = snapshot.filter(|snapshot| *snapshot == received.loaded.snapshot).ok_or(Malformed)?;
         message.mut_snapshot().set_metadata(metadata(&snapshot));
         self.handle_message(message);
-        // Raft may not need it, or may still be processing an earlier one.
+        // Keep the file only if Raft accepted it. Raft may not need it, or be busy with an earlier snapshot.
         if self.node.snap().is_some_and(|taken| taken.get_metadata().index == snapshot.index.0) {
             self.received = Some(received);
         }
@@ -575,7 +575,7 @@ impl Group {
         }
     }
 
-    /// Everything after the last returned entry, committed or not; for a group that has lost its majority for good.
+    /// All unapplied entries, committed or not. Used to recover a group that has permanently lost its majority.
     #[must_use]
     pub fn unapplied_entries(&self) -> Vec<Committed> {
         let data = |entry: &RaftEntry| match entry.entry_type {

@@ -13,7 +13,7 @@ use crate::message;
 const FILE: &str = "member";
 const TEMPORARY: &str = "member.tmp";
 
-/// A member, and the group at the beginning of the log.
+/// A member's id and its group's initial membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// This member.
@@ -29,7 +29,7 @@ impl Identity {
         Self { id: MemberId(1), founders: Membership::with_first_member(cluster, name, address) }
     }
 
-    /// Encodes it, for the host that becomes this member.
+    /// Encodes the identity for the host that becomes this member.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         message::encode_identity(self.id, &self.founders)

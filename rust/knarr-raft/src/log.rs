@@ -23,7 +23,7 @@ use crate::sector::{self, HEADER_BYTES, Sector};
 pub struct LogOptions {
     /// Bytes of a segment.
     pub segment_bytes: u64,
-    /// False: acknowledge before data is durable. Only for temporary clusters.
+    /// Whether writes are synced before they are acknowledged. Disable it only for temporary clusters.
     pub fsync: bool,
 }
 
@@ -66,7 +66,7 @@ const NEW_SPARE: &str = "spare.tmp";
 
 struct Segment {
     number: u32,
-    /// The last entry in it, 0 if there is none.
+    /// The index of the segment's last entry; 0 if it is empty.
     last_index: u64,
 }
 
@@ -273,7 +273,7 @@ impl Log {
         Ok(())
     }
 
-    /// Following entries continue after a snapshot, not after the existing entries.
+    /// Makes the next batch discard the existing entries, because a snapshot has replaced them.
     pub fn restart(&mut self) {
         self.restarts = true;
     }
@@ -375,7 +375,7 @@ impl Recovery {
             offset: offset as u64,
             what,
         };
-        // A segment has its full length and its zeros durably before it gets its name.
+        // An empty file is damaged, because a segment is preallocated and synced before it gets its name.
         if bytes.is_empty() {
             return Err(damaged(0, "the segment is empty"));
         }

@@ -21,15 +21,15 @@ pub enum Change {
 pub struct Member {
     /// Its id, which is never reused.
     pub id: MemberId,
-    /// Its name for users: the node's name.
+    /// The name of the member's node.
     pub name: String,
-    /// Its address for the others: `IP:PORT`.
+    /// The `IP:PORT` at which other members reach it.
     pub address: String,
     /// Whether it votes; a member without a vote is still catching up.
     pub voter: bool,
 }
 
-/// The group.
+/// The members of a Raft group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
     /// A random id, created with the first member. Members of other clusters are refused.

@@ -46,7 +46,7 @@ pub(crate) struct Chain {
     pub older: Option<Box<Vec<Version>>>,
 }
 
-/// One version: 16 bytes plus what it points to.
+/// One version of a key. It takes 16 bytes plus its heap data.
 #[derive(Clone, Debug)]
 pub(crate) enum Version {
     Live(Arc<Record>),
@@ -119,7 +119,7 @@ impl Version {
         matches!(self, Self::Deleted(_))
     }
 
-    /// The heap size that counts for the space.
+    /// The heap bytes that this version adds to its key space's usage.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Live(record) => RECORD_BYTES + record.value.len(),
@@ -129,11 +129,11 @@ impl Version {
     }
 }
 
-/// An `Arc<Record>` including the allocator's rounding and its slot in the chain.
+/// The size of an `Arc<Record>`, including the allocator's rounding and its slot in the chain.
 pub(crate) const RECORD_BYTES: usize = 128;
-/// The size of an `Arc<Packed>`, including the same overhead.
+/// The size of an `Arc<PackedVersion>`, including the same overhead.
 pub(crate) const PACKED_BYTES: usize = 112;
-/// A key in the index: its `Bytes`, its chain, and its share of a half-filled B-tree node.
+/// The overhead of a key in the index: its `Bytes`, its chain, and its share of a half-filled B-tree node.
 pub(crate) const KEY_BYTES: usize = 112;
 
 impl Chain {
@@ -238,7 +238,7 @@ impl Chain {
         let newer = match next {
             _ if Self::needs_full_copy(record, next) => None,
             Version::Live(newer) => Some(newer.value.clone()),
-            // If the successor is already packed, decode it, because a delta needs its plain bytes.
+            // If the successor is already packed, decode it, because a delta needs its uncompressed bytes.
             _ => self.record(index + 1).map(|newer| newer.value.clone()),
         };
         Some((record.clone(), newer))
@@ -281,8 +281,8 @@ pub(crate) fn pack<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option
     }
 }
 
-/// The differences between two texts of equal length, if there are only a few: (equal bytes, differing bytes, those
-/// bytes)*. Otherwise None.
+/// Encodes the differences between two values of equal length as (equal count, differing count, differing bytes)*.
+/// Returns None if the lengths differ or the result exceeds [`RUNS_BYTES_MAX`].
 fn encode_runs(middle: &[u8], newer: &[u8]) -> Option<Vec<u8>> {
     if middle.len() != newer.len() || middle.is_empty() {
         return None;
@@ -335,7 +335,7 @@ impl<'a> Compressor<'a> {
         Self(context)
     }
 
-    /// None if the result is not shorter.
+    /// Compresses `middle` with `dictionary`. Returns None if that saves no space.
     fn compress(&mut self, middle: &[u8], dictionary: &'a [u8]) -> Option<Vec<u8>> {
         if dictionary.starts_with(&MAGIC_DICTIONARY.to_le_bytes()) {
             return None; // unpacking would take it for a dictionary in zstd's own format
@@ -352,8 +352,8 @@ thread_local! {
     static DECOMPRESSOR: RefCell<zstd::bulk::Decompressor<'static>> = RefCell::default();
 }
 
-/// The plain value. What was packed by this process, or by the one that wrote the snapshot, must unpack: a failure is a
-/// violated invariant and ends the process.
+/// Decodes the value of a packed version. Only knarr packs versions, so a failure is a violated invariant and ends the
+/// process.
 fn decode(packed: &PackedVersion, newer: &[u8]) -> Bytes {
     let (prefix, suffix, middle_len) = (packed.prefix as usize, packed.suffix as usize, packed.middle_len as usize);
     let mut value = Vec::with_capacity(prefix + middle_len + suffix);

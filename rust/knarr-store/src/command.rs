@@ -78,7 +78,7 @@ pub fn encode_command(command: &Command) -> Result<Vec<u8>, StoreError> {
     Ok(out)
 }
 
-/// Checks a transaction before it is sent to another store, with the errors that it would have here.
+/// Validates a transaction for an external store, with the same errors as the built-in store.
 ///
 /// Errors: [`StoreError::TooLarge`], [`StoreError::TooManyOps`], [`StoreError::DuplicateKey`],
 /// [`StoreError::EmptyKey`].
@@ -88,7 +88,7 @@ pub fn check_txn(txn: &Txn) -> Result<(), StoreError> {
     check_writes(&txn.otherwise)
 }
 
-/// The approximate size of a transaction that is within the limits.
+/// Checks a transaction against the limits, and returns its approximate size in bytes.
 fn check_size(txn: &Txn) -> Result<usize, StoreError> {
     let ops = txn.compare.len().max(txn.then.len()).max(txn.otherwise.len());
     if ops > TXN_OPS_MAX {
@@ -307,7 +307,7 @@ impl Batch {
         self.count += 1;
     }
 
-    /// Bytes so far.
+    /// The encoded size in bytes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.data.len()

@@ -41,7 +41,7 @@ pub type ProposalResult = (ProposalId, Result<CommandOutcome, StoreError>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proposer {
     pub incarnation: u64,
-    /// All proposals below this sequence number are settled.
+    /// The proposer knows the outcome of all proposals below this sequence number.
     pub floor: u64,
     /// The applied sequence numbers from `floor` on.
     pub applied: BTreeSet<u64>,
@@ -201,7 +201,7 @@ impl Machine {
     /// Replaces this state by `newer`, a later state of the same log from another member. Sinks receive the changes in
     /// between, from its history.
     ///
-    /// False: some of them are compacted, so the sinks are missing changes, and their owner has to start them over.
+    /// Returns false if some of those changes are compacted. The caller must then restart the sinks.
     #[must_use]
     pub fn replace(&self, newer: Self) -> bool {
         let mut books = self.apply_state.lock();
@@ -225,7 +225,7 @@ impl Machine {
 
     /// Passes all changes from now on to `sink`.
     pub fn subscribe(&self, sink: Arc<dyn Sink>) {
-        // Add it between two entries, so that a sink never sees half of one.
+        // Hold the apply lock, so that the new sink never sees part of an entry.
         let _books = self.apply_state.lock();
         self.sinks.write().push(sink);
     }
@@ -380,7 +380,7 @@ impl Machine {
         }
     }
 
-    /// A digest: equal states have equal numbers. It covers revisions, compaction, current records, leases and the
+    /// A hash for comparing the states of members. It covers revisions, compaction, current records, leases and the
     /// applied index, and is updated with each change.
     #[must_use]
     pub fn digest(&self) -> u64 {
@@ -479,7 +479,7 @@ impl Lessor {
         }
     }
 
-    /// The lease is valid for `seconds` from `now`.
+    /// Sets the lease's deadline to `seconds` after `now`.
     pub fn keep_alive(&mut self, lease: u64, seconds: i64, now: knarr_base::Instant) {
         let wait = std::time::Duration::from_secs(seconds.max(0).unsigned_abs());
         self.deadlines.insert(lease, now + wait);

@@ -26,7 +26,7 @@ struct State {
     behind: VecDeque<Vec<Change>>,
     standing: Standing,
     waiting: Vec<Waker>,
-    /// How the next transactions and barriers fail.
+    /// The injected errors that the next transactions and barriers return.
     failures: VecDeque<StoreError>,
 }
 

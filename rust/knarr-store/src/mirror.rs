@@ -36,7 +36,7 @@ impl Machine {
     /// Applies one revision of the other store, which must be greater than all before. The sinks are told even if
     /// nothing has changed in this space, so that they know the revision.
     pub fn mirror_revision(&self, space: KeySpace, revision: Revision, changed: Vec<MirroredChange>) {
-        // Sinks are not added in the middle of a revision.
+        // Hold the apply lock, so that no sink is added in the middle of a revision.
         let _books = self.apply_state.lock();
         let changes: Vec<Change> = {
             let mut space = self.space(space).write();

@@ -1,4 +1,4 @@
-//! What bounds the memory of a machine: the quota of its live records, and early compaction of its history.
+//! The memory limits of the state machine: a quota for live records, and early compaction of history.
 
 use knarr_base::Revision;
 use knarr_base::limits::{HISTORY_BYTES_MAX, SNAPSHOT_LOG_BYTES_MIN, SPACE_BYTES_MAX};
@@ -39,7 +39,7 @@ impl Bounds {
     }
 }
 
-/// What a record adds to [`Usage::live_bytes`](crate::Usage::live_bytes).
+/// The bytes that a record adds to [`Usage::live_bytes`](crate::Usage::live_bytes).
 #[must_use]
 pub fn live_bytes(key: &[u8], value: &[u8]) -> usize {
     KEY_BYTES + key.len() + RECORD_BYTES + value.len()

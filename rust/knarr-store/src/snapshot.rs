@@ -231,7 +231,7 @@ impl Machine {
             }
             books.proposers.insert(member, Proposer { incarnation, floor, applied });
         }
-        // Absent in old snapshots, whose level is 0.
+        // Old snapshots have no feature level, which means level 0.
         if !reader.is_empty() {
             books.level = u32::try_from(reader.varint()?).map_err(|_| Malformed("snapshot: feature level"))?;
         }
@@ -355,7 +355,7 @@ impl VersionFilter {
         let visible = |index: usize| {
             let version = chain.version(index);
             let superseded = index + 1 < count && chain.version(index + 1).revision() <= self.compacted;
-            // A deletion that is compacted equals no version at all.
+            // Skip compacted deletions: they read the same as a missing key.
             version.revision() <= self.at
                 && !superseded
                 && !(version.is_deleted() && version.revision() <= self.compacted)

@@ -15,9 +15,9 @@ use knarr_base::rng::mix;
 use crate::chain::{Chain, KEY_BYTES, PackedVersion, Version};
 use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError, Usage, Visit};
 
-/// A change in the list: revision and shared key.
+/// The size of one entry in the list of changes: a revision and a shared key.
 pub(crate) const CHANGE_BYTES: usize = 48;
-/// How many changes of other keys can be skipped in the time of reading one.
+/// Reading one change takes as long as skipping this many changes of other keys.
 const SKIPS_PER_READ: usize = 32;
 
 #[derive(Debug)]
@@ -87,7 +87,7 @@ pub(crate) struct TxnEffects {
 }
 
 impl Space {
-    /// Whether `at` can be read: neither compacted nor in the future.
+    /// Returns an error if revision `at` is compacted or in the future.
     pub fn check_readable(&self, at: Revision) -> Result<(), StoreError> {
         if at > self.revision {
             return Err(StoreError::FutureRevision { requested: at, current: self.revision });
@@ -129,7 +129,7 @@ impl Space {
         None
     }
 
-    /// Adds the results of a transaction's range to `page`, up to `limit` (0: none), and counts the rest.
+    /// Adds the records of a range to `page`, up to `limit` (0: unlimited), and counts the rest.
     pub fn scan(&self, from: &[u8], to: Option<&[u8]>, at: Revision, limit: usize, page: &mut Page) {
         self.visit(from, to, at, usize::MAX, &mut |key, record| {
             page.count += 1;
@@ -221,7 +221,7 @@ impl Space {
                 }
                 Op::Range { from, to, limit } => {
                     let mut page = Page::default();
-                    // Heads may belong to the revision that is being created, which later operations should see.
+                    // A scan at the current revision reads the heads, so it sees this transaction's earlier writes.
                     let at = self.revision;
                     self.scan(from, to.as_deref(), at, *limit, &mut page);
                     Some(OpResult::Range(page))
@@ -299,7 +299,7 @@ impl Space {
         key
     }
 
-    /// Refuses reads below `revision`, up to which history may be removed.
+    /// Raises the compacted revision, so that older reads fail. [`Space::drop_history`] frees the memory.
     pub fn compact(&mut self, revision: Revision) {
         self.compacted = self.compacted.max(revision.min(self.revision));
     }

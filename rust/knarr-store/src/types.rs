@@ -29,7 +29,7 @@ impl KeySpace {
         }
     }
 
-    /// The space with a number.
+    /// The reverse of [`KeySpace::number`].
     #[must_use]
     pub fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|space| space.number() == number)
@@ -65,11 +65,11 @@ pub struct Record {
 pub enum Cmp {
     /// The record's value equals the given one.
     Equal,
-    /// It is greater.
+    /// The record's value is greater than the given one.
     Greater,
-    /// It is less.
+    /// The record's value is less than the given one.
     Less,
-    /// It differs.
+    /// The record's value differs from the given one.
     NotEqual,
 }
 
@@ -94,8 +94,8 @@ pub enum Compare {
     /// The counter at `key` would be at most `max` after `add`: see [`Op::Add`]. Members support it from
     /// [`LEVEL_COUNTERS`] on.
     CounterFits { key: Bytes, add: i64, max: i64 },
-    /// The leader of `term` decided on the transaction. If its log entry has another term, nothing happens and the
-    /// result is [`StoreError::Superseded`]. Therefore a leader that lost contact cannot act next to its successor.
+    /// Fences a transaction to the leader of `term`. If its log entry has another term, nothing happens and the result
+    /// is [`StoreError::Superseded`]. So a deposed leader cannot write concurrently with its successor.
     Term { term: Term },
 }
 
@@ -148,7 +148,7 @@ pub enum OpResult {
     Put { record: Arc<Record>, previous: Option<Arc<Record>> },
     /// The records deleted, with their keys.
     Delete { deleted: Vec<(Bytes, Arc<Record>)> },
-    /// What was read.
+    /// The records that were read.
     Range(Page),
 }
 
@@ -159,7 +159,7 @@ pub struct TxnOutcome {
     pub revision: Revision,
     /// Whether `then` was executed.
     pub succeeded: bool,
-    /// One for each operation of the executed branch.
+    /// One result for each operation of the executed branch.
     pub results: Vec<OpResult>,
 }
 
@@ -189,7 +189,7 @@ pub struct Page {
     pub count: u64,
 }
 
-/// A lease as the log knows it. Its driver decides when it ends, because there is no time in the log.
+/// The replicated state of a lease. The leader tracks its deadline, because the log has no timestamps.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Lease {
     /// Time to live granted.
@@ -234,8 +234,8 @@ pub struct Standing {
 /// without gaps, before the writer gets its response. All writes wait for it, so it must only record the changes and
 /// return.
 pub trait Sink: Send + Sync {
-    /// `changes` are those of `revision`, in the order of the transaction. On an external store they are empty if
-    /// `revision` has changed only keys of others.
+    /// Receives the changes of `revision`, in the order of the transaction. On an external store, `changes` is empty if
+    /// the revision changed no key of this space.
     fn changes(&self, space: KeySpace, revision: Revision, changes: &[Change]);
 }
 

@@ -59,7 +59,7 @@ impl Reader {
         Err(Malformed("varint"))
     }
 
-    /// A number that is incremented later: an index, revision, version or incarnation. No store gets near the limit.
+    /// Reads an index, revision, version or incarnation. It must be below 2^62, so that increments cannot overflow.
     pub fn counter(&mut self) -> Result<u64, Malformed> {
         Some(self.varint()?).filter(|number| *number < 1 << 62).ok_or(Malformed("counter"))
     }

@@ -241,7 +241,7 @@ pub struct WatchCreateRequest {
     pub progress_notify: bool,
 }
 
-/// The response has no events. It has the revision up to which this stream is complete.
+/// Asks for a response without events, whose revision says how far this stream is complete.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct WatchProgressRequest {}
 
@@ -323,7 +323,7 @@ pub struct LeaseKeepAliveResponse {
     pub header: Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
-    /// 0: the lease has ended.
+    /// The new time to live in seconds; 0 if the lease has expired.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
 }
@@ -342,7 +342,7 @@ pub struct LeaseTimeToLiveResponse {
     pub header: Option<ResponseHeader>,
     #[prost(int64, tag = "2")]
     pub id: i64,
-    /// -1: there is no such lease.
+    /// The remaining seconds; -1 if the lease does not exist.
     #[prost(int64, tag = "3")]
     pub ttl: i64,
     #[prost(int64, tag = "4")]
@@ -364,7 +364,7 @@ pub struct StatusResponse {
     pub db_size: i64,
     #[prost(uint64, tag = "4")]
     pub leader: u64,
-    /// What is wrong, such as a full database.
+    /// The member's active errors, such as a full database.
     #[prost(string, repeated, tag = "8")]
     pub errors: Vec<String>,
 }

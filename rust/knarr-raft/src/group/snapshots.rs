@@ -21,7 +21,7 @@ impl Group {
         self.node.store().wants_snapshot.get() && self.pending_snapshot.is_none()
     }
 
-    /// The metadata for a snapshot of everything returned so far. Call this before more work is done.
+    /// Starts a snapshot at the applied index and returns its metadata. Call it before more entries are applied.
     pub fn begin_snapshot(&mut self) -> Snapshot {
         self.snapshot_at_bytes = self.started_bytes + self.log.appended_bytes;
         self.pending_snapshot = Some(self.applied);
@@ -32,7 +32,7 @@ impl Group {
     pub fn end_snapshot(&mut self, snapshot: Option<&Snapshot>) -> Result<(), LogError> {
         self.pending_snapshot = None;
         let Some(snapshot) = snapshot else { return Ok(()) };
-        // A snapshot from another member may be newer.
+        // Do not replace a newer snapshot that was received from another member.
         if self.newest_snapshot.as_ref().is_none_or(|newest| newest.index <= snapshot.index) {
             let tail = self.node.mut_store();
             tail.snapshot = Some(metadata(snapshot));
