@@ -87,7 +87,7 @@ impl fmt::Display for Denial {
 impl std::error::Error for Denial {}
 
 impl AdmissionRequest<'_> {
-    /// 403 with the text of `admission.NewForbidden`.
+    /// Builds a 403 denial with the message of Kubernetes' `admission.NewForbidden`.
     pub fn forbidden(&self, value: &Value, why: impl fmt::Display) -> Denial {
         let mut name = self.name;
         if name.is_empty() {
@@ -115,7 +115,7 @@ impl AdmissionRequest<'_> {
     }
 }
 
-/// 404 for an object that a plugin needs.
+/// Builds a 404 denial for a missing object that a plugin needs.
 pub fn not_found(resource: &str, name: &str) -> Denial {
     Denial {
         code: 404,
@@ -132,7 +132,7 @@ pub fn not_found(resource: &str, name: &str) -> Denial {
 /// objects of a resource were requested, each has an entry under its own name.
 pub type Reads<'r> = &'r [(Read, Option<Arc<Value>>)];
 
-/// The result for a requested object.
+/// Finds an object among the reads by resource and name.
 pub fn find_object<'r>(reads: Reads<'r>, resource: &str, name: &str) -> Option<&'r Value> {
     reads
         .iter()
@@ -161,7 +161,7 @@ pub enum Pass {
 /// An object's contribution to a limited counter, such as the number of pods in a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Count {
-    /// The name of the counter, below `alloc/`. The object to which it belongs releases it when it is deleted
+    /// The counter's name, below `alloc/`. The counter is released when its owning object is deleted
     /// ([`crate::behavior::Claims`]).
     pub counter: String,
     pub amount: i64,
@@ -189,7 +189,7 @@ pub trait Plugin: Send + Sync {
         Ok(())
     }
 
-    /// Refuses an object that would be stored or deleted.
+    /// Validates an object that is about to be stored or deleted.
     fn validate(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Result<(), Denial> {
         Ok(())
     }
@@ -228,7 +228,7 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
-    /// The refusal of an object that would exceed a limit.
+    /// Builds the denial for an object that would exceed a limit.
     fn exceeded(
         &self,
         request: &AdmissionRequest<'_>,

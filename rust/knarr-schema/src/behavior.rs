@@ -13,7 +13,7 @@ use crate::error::FieldError;
 
 /// Read access to cluster-wide allocations (addresses, ports, ranges). Each is a key held by at most one object.
 pub trait Cluster {
-    /// The holder of a key; None if there is none, as far as this server knows. The transaction checks it.
+    /// Returns the holder of a key, if this server knows of one. The transaction verifies the answer.
     fn holder(&self, key: &str) -> Option<String>;
     /// Lists the reserved keys with a prefix, without that prefix.
     fn reserved_keys(&self, prefix: &str) -> Vec<String>;
@@ -39,7 +39,7 @@ pub enum Refusal {
     BadRequest(String),
     /// The object's state does not allow this.
     Conflict(String),
-    /// The request refers to another object, or to another state of it.
+    /// The request's precondition names a different object, or a different version of this one.
     Precondition(String),
     /// A 500 with this text, as in Kubernetes.
     Internal(String),
@@ -58,17 +58,17 @@ pub struct Deletion<'a> {
 /// The action to take on a delete request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DeleteAction {
-    /// Nothing: it is already being deleted.
+    /// Do nothing: the object is already being deleted.
     Leave,
     Remove,
     /// Store this terminating object, and remove it once its finalizers are gone.
     Mark(Value),
 }
 
-/// The special treatment of a kind's objects.
+/// Kind-specific hooks for writing and deleting objects.
 pub trait Behavior: Send + Sync {
-    /// Assigns the cluster-wide values that an object needs. old: the stored one on an update. subresource: empty for
-    /// the object itself.
+    /// Allocates the cluster-wide values that an object needs. `old` is the stored object on an update. `subresource`
+    /// is empty for a write to the object itself.
     fn allocate(
         &self,
         _cluster: &dyn Cluster,
@@ -97,7 +97,7 @@ pub trait Behavior: Send + Sync {
     /// Writes the values of its counters into an object, in the order of [`Self::counters`].
     fn report_counters(&self, _object: &mut Value, _counters: &[i64]) {}
 
-    /// The grace period of an object in seconds, if `asked` was requested; None: delete it immediately.
+    /// Returns the grace period in seconds, given the one the client `asked` for. None means delete immediately.
     fn grace_seconds(&self, _object: &Value, _asked: Option<i64>) -> Option<i64> {
         None
     }

@@ -69,7 +69,7 @@ pub struct SubresourceInfo {
     pub group: Str,
     pub version: Str,
     pub kind: Str,
-    /// A Python route handles it.
+    /// Whether a Python route serves the subresource.
     pub cold: bool,
     pub scale: Option<ScaleDoc>,
 }
@@ -118,10 +118,10 @@ pub struct CompiledKind {
     warnings: Warnings,
 }
 
-/// A field that can be selected.
+/// A field that field selectors can use.
 struct SelectableField {
     field: Str,
-    /// Where its value is looked up.
+    /// The paths to read the value from. The first that is set wins.
     paths: Vec<Vec<Str>>,
     default: Str,
     /// The field is selectable only in other versions of the kind.
@@ -225,7 +225,7 @@ impl CompiledKind {
         if self.group.is_empty() { self.version.clone() } else { Str::from(format!("{}/{}", self.group, self.version)) }
     }
 
-    /// The special behavior of its objects, if any.
+    /// The kind's write and delete hooks, if any.
     pub fn behavior(&self) -> Option<&dyn Behavior> {
         self.behavior.as_deref()
     }

@@ -27,7 +27,7 @@ pub struct DecodedObject {
     pub unknown: Vec<String>,
 }
 
-/// The first value with a wrong type.
+/// Reports the first value that has the wrong type.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodeError {
     /// The text of Go's decoder; the machinery adds the prefix `Pod in version "v1" cannot be handled as a Pod: `.
@@ -107,7 +107,7 @@ enum Step<'a> {
 impl Location<'_> {
     const ROOT: Location<'static> = Location { parent: None, step: Step::Root, owner: "" };
 
-    /// `spec.containers[0].name` if `indexed`, else `spec.containers.name`, because Go's type errors omit positions.
+    /// Writes the path as `spec.containers[0].name` if `indexed`, else as Go's type errors do: `spec.containers.name`.
     fn write(&self, indexed: bool, out: &mut String) {
         if let Some(parent) = self.parent {
             parent.write(indexed, out);
@@ -186,7 +186,7 @@ impl Decoder<'_> {
         if field.elide_zero && !field.always && is_zero(&field.shape, &value) {
             return None;
         }
-        // Kubernetes stores protobuf, which has no empty lists and maps; they come back as Go's nil.
+        // Turn an empty list or map into null, as Kubernetes' round trip through protobuf storage does.
         let emptied = field.always && matches!(field.shape, Shape::List(_) | Shape::Map(_)) && value.is_empty();
         Some(if emptied { Value::Null } else { value })
     }
@@ -311,7 +311,7 @@ impl Decoder<'_> {
     }
 }
 
-/// Values that Go's omitempty drops if they are not pointers.
+/// Whether Go's omitempty would drop this value from a non-pointer field.
 fn is_zero(shape: &Shape, value: &Value) -> bool {
     match (shape, value) {
         (Shape::Struct(_), Value::Map(map)) => map.is_empty(),
@@ -319,7 +319,7 @@ fn is_zero(shape: &Shape, value: &Value) -> bool {
     }
 }
 
-/// Go writes the keys of a map in order.
+/// Sorts a map by key, as Go's JSON encoder does.
 fn sort_keys(map: Map) -> Value {
     let sorted = map.iter().zip(map.iter().skip(1)).all(|((a, _), (b, _))| a[..] <= b[..]);
     if sorted {

@@ -34,7 +34,7 @@ enum Nesting {
     Map,
 }
 
-/// One default.
+/// A compiled defaulting step.
 #[derive(Debug)]
 enum DefaultNode {
     /// Sets an absent field to a constant.
@@ -157,7 +157,7 @@ fn is_absent(value: Option<&Value>, zero: bool) -> bool {
     }
 }
 
-/// The map that contains the last part of a path.
+/// Returns the parent map and last name of a path. With `make`, creates missing parents.
 pub(crate) fn parent_of<'v, 'p>(value: &'v mut Value, path: &'p [Str], make: bool) -> Option<(&'v mut Map, &'p Str)> {
     let (last, way) = path.split_last()?;
     let mut at = value;
@@ -204,7 +204,7 @@ impl Defaults {
         Ok(Self { types: built })
     }
 
-    /// Fields are appended; the caller restores the table's order.
+    /// Applies the defaults of a type. New fields are appended, so the caller must restore the field order.
     pub fn run(&self, id: TypeId, value: &mut Value) {
         let Some(of) = self.types.get(&id.0) else { return };
         if value.as_map().is_none() {
@@ -225,7 +225,7 @@ impl Defaults {
     }
 }
 
-/// The types below a kind, and which of them contain which.
+/// The types reachable from a kind, with an edge from each struct to the types of its fields.
 struct TypeGraph<'a> {
     types: &'a TypeTable,
     nodes: &'a BTreeMap<u32, Vec<DefaultNode>>,

@@ -38,7 +38,7 @@ pub struct KindDoc {
     pub storage: Option<StorageDoc>,
     #[serde(default)]
     pub subresources: Vec<SubresourceDoc>,
-    /// Type name to its defaults, which are applied wherever the type occurs, parents first.
+    /// The defaults by type name. They apply wherever the type occurs, parents first.
     #[serde(default)]
     pub defaults: BTreeMap<String, Vec<Json>>,
     /// Rule groups by name, for `apply`.
@@ -61,7 +61,7 @@ pub struct KindDoc {
     /// Admission plugins in execution order.
     #[serde(default)]
     pub admission: Vec<AdmissionDoc>,
-    /// The special behavior of its objects (see [`crate::behavior`]).
+    /// The kind's write and delete hooks (see [`crate::behavior`]).
     #[serde(default)]
     pub behavior: Option<BehaviorDoc>,
     /// Steps with a registered Python hook: `prepareCreate`, `prepareUpdate`, `mutate`, `validateCreate`,
@@ -130,7 +130,7 @@ pub struct CustomDoc {
     pub webhook: Option<Json>,
 }
 
-/// The name of a cluster-scoped object.
+/// Identifies the cluster-scoped object, such as a CustomResourceDefinition, that defines a kind.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct DefinedBy {
@@ -170,8 +170,8 @@ pub struct SubresourceDoc {
     /// Rules on update through this subresource.
     #[serde(default)]
     pub update: Vec<Json>,
-    /// The fields that an update through it may change besides metadata, as dotted paths. Empty: all except the status;
-    /// for `status`, only the status.
+    /// Dotted paths of the fields, besides metadata, that this subresource may change. If empty, `status` may change
+    /// only the status, and other subresources everything else.
     #[serde(default)]
     pub changes: Vec<String>,
     /// The steps that run before an update through this subresource is validated.
@@ -190,7 +190,7 @@ pub struct SubresourceDoc {
 pub struct ScaleDoc {
     pub spec_replicas: String,
     pub status_replicas: String,
-    /// A LabelSelector, which is returned as text.
+    /// The path of the LabelSelector, which the Scale shows as a string.
     pub selector: String,
     /// The selector is a map of labels.
     #[serde(default)]
@@ -234,7 +234,7 @@ pub struct PrepareDoc {
 pub struct SelectableDoc {
     /// The name in `--field-selector`.
     pub field: String,
-    /// Where its value is; the first path that is set counts. Empty: the same as `field`.
+    /// The paths to read the value from; the first that is set wins. Defaults to `field`.
     #[serde(default)]
     pub paths: Vec<String>,
     /// The value if no path is set.
@@ -292,7 +292,7 @@ pub struct BehaviorDoc {
     pub settings: Json,
 }
 
-/// Another kind's subresource.
+/// The subresource of another kind to which a create is forwarded.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreatesDoc {

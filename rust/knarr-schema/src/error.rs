@@ -73,7 +73,7 @@ impl Reason {
     }
 }
 
-/// One refused field.
+/// A validation error in one field.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FieldError {
     /// In Kubernetes' format: `spec.containers[0].ports[1].name`, `data[key]`.
@@ -115,7 +115,7 @@ impl FieldError {
         Self { path: path.into(), reason: Reason::NotSupported, value: Some(value.into()), detail }
     }
 
-    /// `max` is in bytes.
+    /// Reports a value longer than `max` bytes.
     pub fn too_long(path: impl Into<String>, max: usize) -> Self {
         let unit = if max == 1 { "byte" } else { "bytes" };
         Self {
@@ -145,7 +145,7 @@ impl FieldError {
             match value {
                 Value::Str(s) => text.push_str(&quote(s)),
                 other => {
-                    // Go's json package escapes HTML characters.
+                    // Escape HTML characters, as Go's JSON encoder does.
                     for c in other.to_string().chars() {
                         match c {
                             '<' | '>' | '&' => text.push_str(&format!("\\u{:04x}", c as u32)),

@@ -27,13 +27,11 @@ pub type BuildResult<T> = Result<Box<T>, serde_json::Error>;
 pub enum Rule {
     /// A rule without arguments.
     Plain(fn(&Scope<'_>, &mut Vec<FieldError>)),
-    /// A rule that is built from the arguments of each use; see [`with`].
+    /// A rule that is built from the arguments of each use; see [`rule_with_args`].
     With(fn(Json) -> BuildResult<Check>),
 }
 
-/// A rule that parses its arguments only once.
-///
-/// Errors: invalid arguments.
+/// Builds a rule, parsing its arguments once. Fails if they are invalid.
 pub fn with<T>(given: Json, run: fn(&T, &Scope<'_>, &mut Vec<FieldError>)) -> BuildResult<Check>
 where
     T: DeserializeOwned + Send + Sync + 'static,
@@ -42,10 +40,10 @@ where
     Ok(Box::new(move |scope, errors| run(&given, scope, errors)))
 }
 
-/// An admission plugin, built from its settings.
+/// Builds an admission plugin from its settings.
 pub type MakePlugin = fn(Json) -> BuildResult<dyn Plugin>;
 
-/// The behavior of a kind, built from the cluster's settings.
+/// Builds a kind's behavior from the cluster's settings.
 pub type MakeBehavior = fn(Json) -> BuildResult<dyn Behavior>;
 
 /// Sets the defaults in a value of the type for which it is declared.
@@ -76,7 +74,7 @@ pub struct Natives {
 }
 
 impl Natives {
-    /// Empty, as the default for omitted parts.
+    /// No functions. Use `..Natives::NONE` to fill in omitted fields.
     pub const NONE: Self =
         Self { rules: &[], defaults: &[], steps: &[], cells: &[], conversions: &[], plugins: &[], behaviors: &[] };
 }

@@ -46,7 +46,7 @@ pub fn timestamp(at: WallTime) -> String {
     at.rfc3339()
 }
 
-/// Whether it is being deleted.
+/// Whether the object has a deletionTimestamp.
 pub fn is_deleting(value: &Value) -> bool {
     value.path(&["metadata", "deletionTimestamp"]).is_some_and(|at| !at.is_null())
 }

@@ -12,7 +12,7 @@ fn push_name(out: &mut String, name: &str) {
     }
 }
 
-/// One step from the parent; the root has none.
+/// A field path: a link to the parent path and one more step.
 #[derive(Clone, Copy, Debug)]
 pub struct Path<'a> {
     parent: Option<&'a Path<'a>>,
@@ -51,14 +51,14 @@ impl<'a> Path<'a> {
         Path { parent: Some(self), step: Step::Key(key) }
     }
 
-    /// In Kubernetes' format: `spec.containers[0].name`, `data[key]`. The root is `<nil>`.
+    /// Formats the path as Kubernetes does: `spec.containers[0].name`, `data[key]`. The root is `<nil>`.
     pub fn text(&self) -> String {
         let mut out = String::new();
         self.write(&mut out);
         if out.is_empty() { "<nil>".into() } else { out }
     }
 
-    /// The text of a child field, without creating the child first.
+    /// Formats the path of a child field.
     pub fn child(&self, name: &str) -> String {
         self.field(name).text()
     }

@@ -27,7 +27,7 @@ pub struct Prepare {
     others: Vec<(Str, Vec<Step>)>,
 }
 
-/// One change. `keep` takes the old object's value.
+/// One change to an object before validation. `Keep` restores the old object's value.
 #[derive(Debug)]
 pub(crate) enum Step {
     Set { path: Vec<Str>, value: Value, when: Option<Condition> },
@@ -150,7 +150,7 @@ impl Prepare {
         }
         steps.iter().for_each(|step| step.run(new, Some(old)));
         let was = old.path(&["metadata", "generation"]).unwrap_or(&NULL).clone();
-        // A status update may include annotations of its controller, which do not change the desired state.
+        // A status update never bumps the generation, even if its controller also changes annotations.
         let changed = *subresource != Subresource::Status
             && self.generation.iter().any(|path| {
                 if path[..] == ["*"] {
@@ -173,7 +173,7 @@ fn content(object: &Value) -> impl Iterator<Item = (&Str, &Value)> {
     fields.into_iter()
 }
 
-/// The empty status, as Go writes a zero struct.
+/// Resets the status to Go's zero value.
 fn reset_status(types: &TypeTable, id: TypeId, value: &mut Value) {
     let Some(map) = value.as_map_mut() else { return };
     match types.get(id).field("status") {
@@ -186,11 +186,11 @@ fn reset_status(types: &TypeTable, id: TypeId, value: &mut Value) {
     }
 }
 
-/// A subresource changes only its declared fields and, as far as the steps allow, metadata.
+/// Reverts all fields to their old values, except metadata and the paths in `changes`.
 fn keep_all_but(new: &mut Value, old: &Value, changes: &[Vec<Str>]) {
     let whole = |key: &str| changes.iter().any(|path| path.len() == 1 && path[0] == key);
     let own = |key: &str| matches!(key, "metadata" | "apiVersion" | "kind") || whole(key);
-    // Some fields may change only partly.
+    // Save the writable nested fields, to set them again after their parents are reverted.
     let parts = changes.iter().filter(|path| path.len() > 1);
     let parts: Vec<(&Vec<Str>, Value)> =
         parts.map(|path| (path, path.iter().try_fold(&*new, |v, s| v.get(s)).unwrap_or(&NULL).clone())).collect();

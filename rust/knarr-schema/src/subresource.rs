@@ -8,7 +8,7 @@ pub enum Subresource {
     /// The object itself.
     None,
     Status,
-    /// Any other one, by name (`finalize`, `binding`, `resize` ...).
+    /// Any other subresource, by name (`finalize`, `binding`, `resize` ...).
     Other(Str),
 }
 

@@ -17,7 +17,7 @@ use crate::error::{FieldError, Reason, quote};
 /// Validation stops after this many bytes of errors. Each item of a long list may repeat a long part of the schema.
 pub(super) const ERROR_BYTES_MAX: usize = 1 << 20;
 
-/// The errors of a value, and how many checks it has passed.
+/// The errors of a value, and the number of checks that it passed.
 #[derive(Default)]
 struct Outcome {
     errors: Vec<SchemaError>,
@@ -51,7 +51,7 @@ impl Outcome {
     }
 }
 
-/// The counterpart of a value in the old object. Its node says how the items of a list correspond.
+/// A value paired with its counterpart in the old object. `node` defines how list items are matched.
 #[derive(Clone, Copy)]
 struct OldValue<'a> {
     value: &'a Value,
@@ -93,7 +93,7 @@ struct Validator<'a> {
 }
 
 impl Validator<'_> {
-    /// An error at a path. `said` follows the path in the text.
+    /// Builds an error with the text `{path} in body {said}`.
     fn error_at(&self, reason: Reason, path: &str, value: impl Into<Value>, said: &str) -> SchemaError {
         let text = format!("{path} in body {said}");
         let detail = match reason {
@@ -106,7 +106,7 @@ impl Validator<'_> {
         }
     }
 
-    /// An error of a combination of schemas, which Kubernetes reports without a path.
+    /// Builds an error for allOf, anyOf, oneOf or not. Kubernetes reports these without a field path.
     fn combinator_error(&self, path: &str, said: &str) -> SchemaError {
         let text = format!("{} {said}", quote(path));
         let place = if self.prefix.is_empty() { "<nil>" } else { self.prefix };
@@ -266,7 +266,7 @@ impl Validator<'_> {
 
     fn check_number(&self, checks: &Checks, value: &Value, path: &str, out: &mut Outcome) {
         let number = value.as_f64().unwrap_or(0.0);
-        // Integers are compared with the whole part of a bound.
+        // For an integer value, truncate the bound before comparing.
         let bound = |bound: f64| match value {
             Value::Int(_) => (bound.trunc(), (bound as i64).to_string()),
             _ => (bound, format_float(bound)),
@@ -442,7 +442,7 @@ impl Validator<'_> {
 }
 
 impl Checks {
-    /// No conditions.
+    /// The empty set of constraints.
     const NONE: Checks = Checks {
         format: None,
         maximum: None,

@@ -105,7 +105,7 @@ fn has_valid_escapes(text: &str) -> bool {
     text.split('%').skip(1).all(|rest| rest.len() > 1 && rest.bytes().take(2).all(|b| b.is_ascii_hexdigit()))
 }
 
-/// `a@b`, or `Name <a@b>`.
+/// Accepts `a@b` and `Name <a@b>`.
 fn is_email(text: &str) -> bool {
     let text = text.trim();
     let address = match text.strip_suffix('>') {
@@ -133,7 +133,7 @@ fn is_cidr(text: &str) -> bool {
     !length.is_empty() && length.bytes().all(|b| b.is_ascii_digit()) && length.parse::<u8>().is_ok_and(|n| n <= max)
 }
 
-/// 6, 8 or 20 bytes, separated by colons or dashes, or in groups of four digits by points.
+/// Accepts 6, 8 or 20 hex bytes, separated by colons or dashes, or in dot-separated groups of four digits.
 fn is_mac(text: &str) -> bool {
     let groups = |separator: char, digits: usize, counts: [usize; 3]| {
         let parts: Vec<&str> = text.split(separator).collect();
@@ -180,7 +180,7 @@ fn is_date_time(text: &str) -> bool {
     is_date(day) && TIME.is_match(time) && within(0, "23") && within(3, "59") && within(6, "59")
 }
 
-/// `1h30m`, or numbers with the names of units: `3 days`.
+/// Accepts `1h30m`, and numbers with unit names such as `3 days`.
 fn is_duration(text: &str) -> bool {
     const UNITS: [&str; 21] = [
         "ns", "nano", "us", "µs", "micro", "ms", "milli", "s", "sec", "m", "min", "h", "hr", "hour", "d", "day", "w",

@@ -22,7 +22,7 @@ pub struct JsonPath {
     has_stray_end: bool,
 }
 
-/// A text or path. It has a body if it is `{range PATH}BODY{end}`.
+/// Literal text or a path in a template. Only `{range PATH}BODY{end}` has a body.
 #[derive(Clone, Debug, PartialEq)]
 struct Block(Path, Option<Vec<Block>>);
 
@@ -38,7 +38,7 @@ enum Step {
     /// Start, exclusive end, and step. Negative positions count from the end.
     Slice([Option<i64>; 3]),
     Union(Vec<Path>),
-    /// Without an operator, the left path must find something.
+    /// Left path, operator and right path. An empty operator tests whether the left path exists.
     Filter(Path, String, Path),
 }
 
@@ -91,7 +91,7 @@ impl JsonPath {
     }
 }
 
-/// The blocks up to an `{end}`, and whether there was one.
+/// Groups paths into blocks up to the next `{end}`. Also returns whether an `{end}` was found.
 fn nest_blocks(paths: &mut impl Iterator<Item = Path>, depth: usize) -> Result<(Vec<Block>, bool), String> {
     let mut blocks = Vec::new();
     while let Some(mut path) = paths.next() {
@@ -388,7 +388,7 @@ impl<'t> Parser<'t> {
     }
 }
 
-/// The content of text in single or double quotes, with Go's escapes.
+/// Strips single or double quotes and decodes Go's escapes.
 pub fn unquote(text: &str) -> Option<String> {
     let quote = text.chars().next()?;
     let (mut rest, mut content) = (text.strip_prefix(quote)?.strip_suffix(quote)?, String::new());

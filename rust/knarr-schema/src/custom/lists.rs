@@ -69,7 +69,7 @@ fn report_duplicates(items: &[Value], path: &Path<'_>, errors: &mut Vec<FieldErr
     }
 }
 
-/// The errors of embedded objects. The root is validated elsewhere.
+/// Validates all embedded objects below a value. The root is validated elsewhere.
 pub fn validate_embedded(value: &Value, node: &Node, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if !node.has_embedded {
         return;

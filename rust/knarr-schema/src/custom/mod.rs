@@ -48,7 +48,7 @@ pub struct Version {
     tag: Str,
     root: Node,
     rules: Option<Rules>,
-    /// Creating an object drops its status, and the status has a default.
+    /// Whether the status, which is dropped on create, has a default that must be applied again.
     defaults_status: bool,
     expensive: bool,
 }
@@ -57,7 +57,7 @@ pub struct Version {
 #[derive(Debug)]
 pub struct Custom {
     own: Arc<Version>,
-    /// All versions of the kind, also those that are not served, and the position of the stored one.
+    /// All versions of the kind, served or not. `stored` is the index of the storage version.
     versions: Vec<Arc<Version>>,
     stored: usize,
     /// Whether the declaration marks this version as the storage version.
@@ -66,7 +66,7 @@ pub struct Custom {
     /// `spec.conversion.webhook` of the definition.
     webhook: Option<Value>,
     meta: TypeId,
-    /// There is a subresource `status`.
+    /// Whether the kind has a `status` subresource.
     pub status: bool,
     /// specReplicasPath, statusReplicasPath and labelSelectorPath.
     scale: Option<[Vec<Str>; 3]>,
@@ -84,7 +84,7 @@ impl Custom {
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
         let (root, rules) = (Node::build(&schema, true), Rules::build(&schema));
         let defaults_status = status && root.property("status").is_some_and(|status| status.default.is_some());
-        // Records without this suffix may lack that default, so they get it when they are read.
+        // The suffix changes the tag, so that older records, which may lack the default status, get it on read.
         let suffix = if defaults_status { "s" } else { "" };
         let own = Arc::new(Version {
             defaults_status,
@@ -125,7 +125,7 @@ impl Custom {
         &self.own.root
     }
 
-    /// Whether even a small object can take long to write.
+    /// Whether defaulting or validation can be slow even for a small object.
     pub fn is_expensive(&self) -> bool {
         self.own.expensive || self.storage_version().expensive
     }
@@ -234,7 +234,7 @@ impl Custom {
         let root = &self.own.root;
         let status = *subresource == Subresource::Status;
         let mut errors = if status {
-            // Only the status can have changed.
+            // Validate only the status, since nothing else can have changed.
             match (value.get("status"), root.property("status")) {
                 (Some(status), Some(node)) => {
                     check::check(node, status, "status", old.and_then(|old| old.get("status")))

@@ -44,7 +44,7 @@ pub enum List {
     Map(Vec<Str>),
 }
 
-/// One schema.
+/// The compiled schema of one value.
 #[derive(Debug, Default)]
 pub struct Node {
     pub kind: Kind,
@@ -56,7 +56,7 @@ pub struct Node {
     /// An object with its own apiVersion, kind and metadata. True for the root.
     pub embedded: bool,
     pub int_or_string: bool,
-    /// Server-side apply treats the value as a string; some formats change that.
+    /// Whether server-side apply treats the value as a string. True if the format is empty or `byte`.
     pub plain_text: bool,
     /// `x-kubernetes-map-type: atomic`.
     pub atomic: bool,
@@ -75,7 +75,7 @@ pub struct Node {
     pub checks: Option<Box<Checks>>,
 }
 
-/// The conditions on a value beyond its type.
+/// The constraints on a value other than its type.
 #[derive(Debug, Default)]
 pub struct Checks {
     pub format: Option<Format>,

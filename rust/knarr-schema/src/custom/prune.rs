@@ -213,7 +213,7 @@ pub fn decode_metadata(
     Ok(decoded.value)
 }
 
-/// `unknown field "spec.x"`
+/// Formats a strict decoding error: `unknown field "spec.x"`.
 pub fn unknown_field(path: &str) -> String {
     format!("unknown field {}", quote(path))
 }

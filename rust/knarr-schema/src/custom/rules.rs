@@ -33,7 +33,7 @@ pub struct Rule {
     texts: RuleSource,
 }
 
-/// The texts of a rule.
+/// A rule's fields as written in the schema.
 #[derive(Debug)]
 struct RuleSource {
     rule: String,
@@ -81,12 +81,12 @@ impl Rule {
         Self { expression, message, texts: said }
     }
 
-    /// Whether it compares with the old value.
+    /// Whether the rule reads `oldSelf`.
     pub fn is_transition(&self) -> bool {
         self.expression.as_ref().is_ok_and(|expression| expression.uses(1))
     }
 
-    /// How errors name the rule.
+    /// The rule's name in errors: its message, or else its expression.
     fn name(&self) -> &str {
         let message = self.texts.message.trim();
         if self.texts.message.is_empty() { self.texts.rule.trim() } else { message }
@@ -181,7 +181,7 @@ fn has_rules(schema: &Value) -> bool {
         || parts("properties")
 }
 
-/// A value, the one that it replaces, and their type.
+/// A new value, its old value, and their CEL type.
 type Pair<'a> = (&'a Value, &'a Value, &'a Decl);
 
 /// Pairs a value with its old state, to find out whether an update changed it.
@@ -197,7 +197,7 @@ impl<'a> Correlation<'a> {
         if self.current.is_none() { self } else { Correlation { current, parent: self.current } }
     }
 
-    /// `known` caches results by address, because every item of an unkeyed list compares the whole list.
+    /// Whether the value is unchanged. `known` caches results, as each item of an unkeyed list compares the whole list.
     fn is_unchanged(self, known: &mut BTreeMap<*const Value, bool>) -> bool {
         let pair = self.current.or(self.parent);
         pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| equals_old(value, old, decl)))
@@ -233,7 +233,7 @@ fn child<'a>(decl: &'a Decl, name: &str) -> Option<&'a Decl> {
     }
 }
 
-/// The budget is used up.
+/// Stops evaluation when the cost budget or the error size limit is exceeded.
 struct BudgetExhausted;
 
 #[derive(Default)]
@@ -449,7 +449,7 @@ fn error_for_reason(reason: &str, path: &str, kind: &str, message: String) -> Fi
     }
 }
 
-/// A rule's `fieldPath` (`.spec.x`, `.labels['a/b']`) as errors show it. Errors: it does not lead to a field.
+/// Formats a rule's `fieldPath` (`.spec.x`, `.labels['a/b']`) for errors. Fails if the schema has no such field.
 pub fn field_path(path: &str, schema: &Value) -> Result<String, String> {
     const NOT_A_FIELD: &str = "does not refer to a valid field";
     let (mut shown, mut rest, mut at) = (String::new(), path, schema);

@@ -8,7 +8,7 @@ use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use knarr_value::types::Shape;
 use knarr_value::{Quantity, Str, Value};
 
-/// Go's decoder ignores surplus bits after the last byte.
+/// A base64 codec that ignores trailing bits after the last byte, as Go's does.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new()
@@ -46,7 +46,6 @@ const QUANTITY_ERROR: &str =
     "quantities must match the regular expression '^([+-]?[0-9.]+)([eEinumkKMGTP]*[-+]?[0-9]*)$'";
 
 fn decode_quantity(text: &str) -> Result<Value, String> {
-    // The most common ones are already canonical.
     match Quantity::parse(text) {
         Ok(quantity) => Ok(Value::Str(Str::from(quantity.canonical()))),
         Err(error) => Err(error.to_string()),
@@ -79,7 +78,7 @@ fn decode_time(shape: &Shape, text: &str) -> Result<Value, String> {
 fn decode_bytes(text: &str) -> Result<Value, String> {
     let given: Vec<u8> = text.bytes().filter(|b| *b != b'\n' && *b != b'\r').collect();
     match BASE64.decode(&given) {
-        // With the same length and no surplus bits, the text is canonical; but decoding is still needed as a check.
+        // Encode the bytes again to get the canonical text.
         Ok(decoded) => Ok(Value::Str(Str::from(BASE64.encode(decoded)))),
         Err(error) => {
             let offset = match error {

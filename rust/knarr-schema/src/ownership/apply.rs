@@ -224,14 +224,14 @@ impl Applier<'_> {
         let before = self.convert(own, version, merged.clone());
         let last = before.with_named_fields(last);
         let mut pruned = (version, before.without(&last));
-        // Add back the fields that others, or this configuration, own ...
+        // Add back the fields that this configuration or another manager owns.
         for (at, owned) in owned {
             let all = self.convert(own, at, merged.clone());
             let left = self.convert(pruned.0, at, pruned.1);
             let gone = all.paths().difference(&left.paths().union(&all.with_named_fields(owned)));
             pruned = (*at, all.without(&gone));
         }
-        // ... and those below a removed field that were never applied.
+        // Also add back fields that were removed with their parent but were never applied.
         let left = self.convert(pruned.0, version, pruned.1);
         let gone = before.paths().difference(&left.paths()).intersection(&last);
         self.schema.convert(before.without(&gone), version, own)
@@ -320,7 +320,7 @@ fn sync_last_applied(merged: &mut Value, config: &Value) {
     }
 }
 
-/// Go writes maps sorted by key.
+/// Sorts all maps by key, recursively, as Go's JSON encoder does.
 fn sort_keys(value: &mut Value) {
     match value {
         Value::Map(map) => {

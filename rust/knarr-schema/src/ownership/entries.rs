@@ -15,7 +15,7 @@ use super::set::Set;
 pub const UPDATE_MANAGERS_MAX: usize = 10;
 const ANCIENT_MANAGER: &str = "ancient-changes";
 
-/// Who owns an entry.
+/// Identifies the manager of a managedFields entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Identity {
     pub manager: Str,
@@ -62,7 +62,7 @@ impl Identity {
         if self.apply { "Apply" } else { "Update" }
     }
 
-    /// The text in conflicts: `"kubectl" with subresource "scale" using apps/v1`.
+    /// Describes the manager in conflict messages: `"kubectl" with subresource "scale" using apps/v1`.
     pub fn describe(&self) -> String {
         let mut out = crate::error::quote(&self.manager);
         if !self.subresource.is_empty() {

@@ -34,7 +34,7 @@ use set::Set;
 use versions::{Change, Changes};
 pub use versions::{Schema, Versions};
 
-/// Who writes, and through which subresource.
+/// The field manager of a request, with the subresource and API version that it writes through.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manager {
     /// `fieldManager` of the request, otherwise the user agent up to its first `/`. An empty name is written as
@@ -87,7 +87,7 @@ impl fmt::Display for ApplyError {
 
 impl std::error::Error for ApplyError {}
 
-/// After this many bytes, an error lists no more conflicts or invalid fields. Each repeats its path, which may be as long as
+/// Limits the bytes of conflicts or invalid fields that an error lists. Each repeats its path, which may be as long as
 /// the request.
 const LISTED_BYTES_MAX: usize = 256 << 10;
 
@@ -143,8 +143,7 @@ fn take_ownership(schema: Schema<'_>, old: &Value, new: &Value, who: &Identity, 
     if taken_set.is_empty() {
         return;
     }
-    // The entries of a scale are the parent's, converted through the Scale object, and lose their time in the
-    // conversion.
+    // Scale entries get no timestamp, because Kubernetes loses it when converting through the Scale object.
     let time = (who.subresource != "scale").then_some(now);
     match (list.iter_mut().find(|e| who.matches(e)), time) {
         (Some(entry), Some(now)) => entries::set_time(entry, now),

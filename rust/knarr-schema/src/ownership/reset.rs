@@ -19,7 +19,7 @@ fn set(paths: &[&[&str]]) -> Set {
     out
 }
 
-/// Fields that are never part of a set.
+/// Server-managed fields, which no manager can own.
 pub(super) static STRIPPED: LazyLock<Set> = LazyLock::new(|| {
     set(&[
         &["apiVersion"],

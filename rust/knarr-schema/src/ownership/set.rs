@@ -68,7 +68,7 @@ impl Element {
         }
     }
 
-    /// The form in FieldsV1: `f:replicas`, `k:{"port":80}`, `v:"x"`, `i:0`.
+    /// Encodes the element as a FieldsV1 key: `f:replicas`, `k:{"port":80}`, `v:"x"`, `i:0`.
     pub fn encode(&self) -> Str {
         let mut out = Str::default();
         match self {
@@ -93,7 +93,7 @@ impl Element {
         out
     }
 
-    /// The reverse of [`Element::wire`]. `Ok(None)`: an unknown prefix, which is skipped, as in Kubernetes.
+    /// The inverse of [`Element::encode`]. Returns `Ok(None)` for an unknown prefix, which Kubernetes skips too.
     pub fn parse(wire: &str) -> Result<Option<Element>, String> {
         let Some((prefix, rest)) = wire.split_at_checked(2) else {
             return Err("key must be 2 characters long".into());
@@ -115,7 +115,7 @@ impl Element {
         }))
     }
 
-    /// The form in messages: `.replicas`, `[port=80]`, `[="x"]`, `[0]`.
+    /// Formats the element for messages: `.replicas`, `[port=80]`, `[="x"]`, `[0]`.
     pub fn describe(&self) -> String {
         match self {
             Element::Field(name) => format!(".{name}"),
@@ -178,7 +178,7 @@ fn compare_values(a: &Value, b: &Value) -> Ordering {
     }
 }
 
-/// The entry for one element: whether it is a member itself, and what is below it.
+/// A node of the set's tree: whether its own path is a member, and its child paths.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Node {
     pub member: bool,
@@ -239,7 +239,7 @@ impl Set {
         })
     }
 
-    /// The members that are not in `other`, and everything below them.
+    /// Returns a copy without the members of `other`. Their descendants are kept.
     pub fn difference(&self, other: &Set) -> Set {
         let mut left = self.clone();
         left.subtract(other);
@@ -287,7 +287,7 @@ impl Set {
         })
     }
 
-    /// Calls `each` with every path. At each level, first the members, then what is below (Set.Iterate).
+    /// Calls `each` with every path. Each level's members come before their descendants, as in Go's Set.Iterate.
     pub fn for_each_path(&self, each: &mut impl FnMut(&[&Element])) {
         fn walk<'s>(set: &'s Set, path: &mut Vec<&'s Element>, each: &mut impl FnMut(&[&Element])) {
             for (element, _) in set.0.iter().filter(|(_, node)| node.member) {

@@ -32,7 +32,7 @@ pub(super) enum Atom<'a> {
 /// The declared entries of a map.
 #[derive(Clone, Copy)]
 pub(super) enum Fields<'a> {
-    /// A plain map without declared fields.
+    /// A map without declared fields.
     None,
     Type(&'a Type),
     Node(&'a Node, TypeId),
@@ -143,7 +143,7 @@ fn resolve_type(types: &TypeTable, id: TypeId, atomic: bool) -> Atom<'_> {
     Atom::Map { atomic: atomic || ty.atomic, fields: Fields::Type(ty), values: TypeRef::Deduced }
 }
 
-/// A part of a custom object. Source: kube-openapi `schemaconv`.
+/// Resolves the type of a custom schema node. Source: kube-openapi `schemaconv`.
 fn resolve_node<'a>(node: &'a Node, meta: TypeId, value: Option<&Value>) -> Atom<'a> {
     let element = node.items.as_deref().map_or(TypeRef::Deduced, |items| TypeRef::Node(items, meta));
     let list = || {

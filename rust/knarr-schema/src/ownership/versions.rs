@@ -35,12 +35,12 @@ enum Root<'a> {
 }
 
 impl<'a> Schema<'a> {
-    /// For a kind with only one version.
+    /// Creates the schema of a built-in type, without other versions.
     pub fn new(types: &'a TypeTable, id: TypeId) -> Self {
         Self { types, root: Root::Type(id), versions: None }
     }
 
-    /// For a custom kind with this name.
+    /// Creates the schema of the custom kind named `kind`.
     pub fn custom(types: &'a TypeTable, custom: &'a Custom, kind: &'a str) -> Self {
         Self { types, root: Root::Custom(custom, kind), versions: None }
     }
@@ -61,7 +61,7 @@ impl<'a> Schema<'a> {
         }
     }
 
-    /// The fields that a new object is compared with.
+    /// The empty object that a new object is compared with.
     pub(super) fn zero(&self) -> Value {
         Value::Map(match self.root {
             Root::Type(id) => self.types.zero_struct(id),
@@ -117,7 +117,7 @@ pub(super) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    /// `version` is the API version of both objects.
+    /// Compares two objects, both in the API version `version`.
     pub fn new(schema: Schema<'a>, version: &'a str, subresource: &'a str, old: &'a Value, new: &'a Value) -> Self {
         let own = compute_change(schema, subresource, old, new);
         Self { schema, version, subresource, old, new, own, others: BTreeMap::new() }

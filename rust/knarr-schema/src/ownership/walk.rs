@@ -69,7 +69,7 @@ fn item_positions(
 #[derive(Default)]
 pub(super) struct Difference {
     pub removed: Set,
-    /// Changed or added: the writer of the new value becomes their owner.
+    /// The changed or added paths, which the writer now owns.
     pub taken: Set,
 }
 
@@ -113,7 +113,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Handles one value; true if it was a leaf (which is now recorded).
+    /// Compares `old` and `new` as the type of `by`. Returns true if the value was recorded as a leaf.
     fn compare_atom(&mut self, place: TypeRef<'a>, by: &Value, old: Option<&Value>, new: Option<&Value>) -> bool {
         let empty_list = |v: Option<&Value>| v.and_then(Value::as_list).is_none_or(<[Value]>::is_empty);
         let empty_map = |v: Option<&Value>| v.and_then(Value::as_map).is_none_or(Map::is_empty);
@@ -311,7 +311,7 @@ fn merge_lists(
     (!out.is_empty()).then_some(Value::List(out))
 }
 
-/// `value` without the paths of `gone`. `None`: nothing remains.
+/// Returns `value` without the paths in `gone`, or None if nothing remains.
 pub(super) fn remove(types: &TypeTable, place: TypeRef<'_>, value: &Value, gone: &Set) -> Option<Value> {
     match place.atom(types, Some(value)) {
         Atom::Scalar(_) => Some(value.clone()),
@@ -389,7 +389,7 @@ pub(super) fn check(types: &TypeTable, place: TypeRef<'_>, value: &Value, duplic
     errors.found
 }
 
-/// Paths and messages, up to [`LISTED_BYTES_MAX`].
+/// Validation errors as (path, message) pairs, up to [`LISTED_BYTES_MAX`].
 #[derive(Default)]
 struct Errors {
     found: Vec<(String, String)>,

@@ -15,7 +15,7 @@ pub(crate) fn go_name(value: &Value) -> &'static str {
     }
 }
 
-/// Go's `%v`, with maps sorted by key.
+/// Formats a value like Go's `%v`, with maps sorted by key.
 pub fn go_text(value: &Value) -> String {
     match value {
         Value::Null => "<nil>".into(),
@@ -28,7 +28,7 @@ pub fn go_text(value: &Value) -> String {
     }
 }
 
-/// Go's `%#v`.
+/// Formats a value like Go's `%#v`.
 pub(crate) fn go_syntax(value: &Value) -> String {
     match value {
         Value::Null => "interface {}(nil)".into(),

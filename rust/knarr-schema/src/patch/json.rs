@@ -84,7 +84,7 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Operatio
     let text = |name: &str| op.get(name).and_then(Value::as_str);
     let path = text("path");
     let kind = text("op").unwrap_or("unknown");
-    // The text about a missing "path" occurs twice, from the accessor and from the operation.
+    // Go's message mentions the missing path twice: once from the accessor and once from the operation.
     let need_path = || {
         path.ok_or_else(|| format!("{kind} operation failed to decode path: operation missing path field: {MISSING}"))
     };
@@ -178,7 +178,7 @@ fn apply(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<(), Operatio
     }
 }
 
-/// The container with the last part of `path`, and that part decoded. `None`: a part before it is missing or not a
+/// Returns the parent container of `path` and the unescaped last segment, or None if an ancestor is missing or is not a
 /// container.
 fn find_parent<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
     let mut parts = path.split('/');
@@ -233,7 +233,7 @@ fn invalid_index(index: i64) -> OperationError {
     format!("Unable to access invalid index: {index}: {INVALID_INDEX}")
 }
 
-/// The position `key` in a list with `len` elements; negative ones count from the end.
+/// Parses `key` as an index into a list of `len` items. Negative indexes count from the end.
 fn existing_index(len: usize, key: &str) -> Result<usize, OperationError> {
     let index = atoi(key)?;
     let len = len as i64;
@@ -262,7 +262,7 @@ fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), Op
     insert(parent, key, value)
 }
 
-/// Only a move to a deeper place can exceed the depth. The check reads the whole value, so it counts as a copy.
+/// Checks the depth of a value that moves deeper. The check reads the whole value, so it counts against the copy limit.
 fn check_move(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), OperationError> {
     if path.matches('/').count() <= from.matches('/').count() {
         return Ok(());

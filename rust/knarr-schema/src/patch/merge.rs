@@ -17,7 +17,7 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
         match change {
             Value::Null => {}
             Value::Map(_) => {
-                // Change it in place, so that the keys of an object keep their order.
+                // Merge in place, so that the object's keys keep their order.
                 let slot = doc.entry(&key);
                 *slot = merge_patch(slot.take(), change);
             }

@@ -219,7 +219,7 @@ fn set_or_remove(original: &mut Map, key: Str, value: Option<Value>, removed: &m
     original.insert(key, value.unwrap_or_default());
 }
 
-/// `None`: the value itself is a directive and is not kept.
+/// Removes every map that has a `$patch` directive. Returns None if the value itself is such a map.
 fn remove_directives(value: Value) -> Option<Value> {
     match value {
         Value::Map(map) if map.contains_key(DIRECTIVE) => None,
@@ -300,7 +300,7 @@ fn bad_arg<T>(actual: &Value) -> PatchResult<T> {
     internal_error(format!("expected a []interface {{}}, but received a {}", go_name(actual)))
 }
 
-/// The patch's elements must be in the order of that list.
+/// Checks that the patch's items are in the order given by `$setElementOrder`.
 fn check_order(patch: &[Value], order: &[Value], by: Option<&str>) -> PatchResult<()> {
     if patch.is_empty() || order.is_empty() {
         return Ok(());
@@ -419,7 +419,7 @@ fn apply_list_directives(original: Vec<Value>, patch: Vec<Value>, by: &str) -> P
     Ok(if replace { (plain, Vec::new()) } else { (kept.collect(), plain) })
 }
 
-/// A lookup key that is the same for equal values, and for absent ones.
+/// Encodes a value as a lookup key. Equal values get equal keys, and an absent value gets the empty key.
 fn lookup_key(value: Option<&Value>) -> Vec<u8> {
     let mut out = value.map_or("", go_name).as_bytes().to_vec();
     match value {
@@ -438,7 +438,7 @@ fn lookup_key(value: Option<&Value>) -> Vec<u8> {
 #[derive(Default)]
 struct ItemIndex {
     first: BTreeMap<Vec<u8>, usize>,
-    /// The first item that is not an object, although a key is required.
+    /// The index of the first non-object item in a list with a merge key.
     first_non_object: Option<usize>,
 }
 
@@ -458,12 +458,12 @@ impl ItemIndex {
         self.first.entry(lookup_key(by.map_or(Some(item), |by| item.get(by)))).or_insert(at);
     }
 
-    /// The first item with the same key as `item`.
+    /// The index of the first item with the same key as `item`.
     fn first(&self, item: &Value, by: Option<&str>) -> Option<usize> {
         self.first.get(&lookup_key(by.map_or(Some(item), |by| item.get(by)))).copied()
     }
 
-    /// The first item with this key, if all before it are objects.
+    /// Returns the index of the first item with this key. Fails if a non-object item comes first.
     fn find(&self, key: &Value) -> PatchResult<Option<usize>> {
         let found = self.first.get(&lookup_key(Some(key))).copied();
         match self.first_non_object {

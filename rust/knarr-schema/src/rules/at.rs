@@ -12,7 +12,7 @@ pub struct At {
     then: Vec<Node>,
 }
 
-/// One step down.
+/// One segment of a rule's path.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Field(Str),
@@ -24,7 +24,7 @@ pub enum Step {
     Each,
     /// Each value of a map.
     Values,
-    /// Each key of a map, as a string; errors name the map itself.
+    /// Each key of a map, as a string.
     Keys,
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value as Json;
 #[derive(Clone, Debug)]
 pub struct ValueRef {
     old: bool,
-    /// None: the current value; 0: the root of the current group; 1: that of its caller ...
+    /// Where the path starts. None: the current value; 0: the current group's root; 1: its caller's root, and so on.
     up: Option<usize>,
     steps: Vec<Str>,
 }
@@ -38,7 +38,7 @@ impl ValueRef {
         Ok(Self { old, up: dollars.checked_sub(1), steps })
     }
 
-    /// Null if there is no value.
+    /// Resolves the reference. Returns null if the value is absent.
     pub fn find<'a>(&self, scope: &Scope<'a>) -> &'a Value {
         let root = match self.up {
             None => (Some(scope.value), scope.old),
@@ -60,10 +60,10 @@ pub enum Condition {
     All(Vec<Condition>),
     Any(Vec<Condition>),
     Not(Box<Condition>),
-    /// Not null, "", [] or {}; with `pointer`, not null.
+    /// The value is not null, "", [] or {}. If the flag (`pointer`) is set, only null counts as unset.
     Set(ValueRef, bool),
     In(ValueRef, Vec<Value>),
-    /// The number of these fields that are not null is within these limits.
+    /// The number of non-null fields among those listed is between a minimum and a maximum.
     Count(Vec<Str>, usize, usize),
     /// The list or map has at least this many entries.
     Entries(ValueRef, usize),
@@ -76,7 +76,7 @@ pub enum Condition {
     Contains(ValueRef, Str),
     /// Some item of the list has a field that equals one of these values.
     Some(ValueRef, Str, Vec<Value>),
-    /// It is an update (there is an old object).
+    /// The request is an update.
     Update,
     /// The value is a JSON object.
     Object(ValueRef),

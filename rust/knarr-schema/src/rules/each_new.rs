@@ -21,7 +21,7 @@ impl EachNew {
 
     pub fn run(&self, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
         let known = scope.old.and_then(|old| old.as_list()).unwrap_or(&[]);
-        // Decoded fields are in the type's order, so equal items have equal texts.
+        // Compare items by their JSON, which is canonical after decoding.
         let texts: std::collections::BTreeSet<_> = known.iter().map(knarr_value::json::to_vec).collect();
         for (index, value) in scope.value.as_list().unwrap_or(&[]).iter().enumerate() {
             if !known.is_empty() && texts.contains(&knarr_value::json::to_vec(value)) {

@@ -16,7 +16,7 @@ pub struct Enumeration {
     /// An absent value is reported as missing, not as unsupported.
     #[serde(default)]
     required: bool,
-    /// The whole detail of an Invalid error, instead of a list of values.
+    /// If set, report an Invalid error with this detail instead of listing the supported values.
     #[serde(default)]
     invalid: Option<Text>,
 }

@@ -16,7 +16,7 @@ pub struct Fail {
     /// The child field that the error is reported on.
     report: Option<Str>,
     shown: ValueDisplay,
-    /// Only if the value is set (an empty list or string is not).
+    /// Fail only if the value is set and not empty.
     if_set: bool,
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value as Json;
 pub struct FormatNode {
     format: Format,
     empty: bool,
-    /// Errors name the parent of this field (`httpHeaders` instead of `httpHeaders[0].name`).
+    /// The child field that errors are reported on.
     at: Option<Str>,
     /// The name is a prefix that may end in a dash.
     prefix: bool,

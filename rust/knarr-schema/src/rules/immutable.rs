@@ -15,7 +15,7 @@ pub struct Immutable {
     /// Report Forbidden instead of Invalid.
     #[serde(default)]
     forbidden: bool,
-    /// An unset value may be set.
+    /// Allow setting a value that was unset before.
     #[serde(default)]
     once_set: bool,
 }
@@ -45,7 +45,7 @@ fn display_value(value: &Value, old: &Value) -> Value {
     }
 }
 
-/// Whether two states of an object are the [`same`] apart from some fields.
+/// Whether two objects are [`semantic_eq`], apart from apiVersion, kind and the `ignored` fields.
 pub fn semantic_eq_except(new: &Value, old: &Value, ignored: &[[&str; 2]]) -> bool {
     let rest = |object: &Value| {
         let mut rest = object.clone();
@@ -82,7 +82,7 @@ fn maps_equal(a: &Map, b: &Map, quantities: bool) -> bool {
         let q = quantities || holds_quantities(key);
         match other.get(key) {
             Some(other) => values_equal(value, other, q),
-            // For a field that may be absent: only an empty list or map equals an absent one.
+            // A missing field equals only null or an empty list.
             None => matches!(value, Value::Null) || matches!(value, Value::List(l) if l.is_empty()),
         }
     };
@@ -90,7 +90,7 @@ fn maps_equal(a: &Map, b: &Map, quantities: bool) -> bool {
         && b.iter().all(|(key, value)| a.contains_key(key) || one(key, value, a))
 }
 
-/// The fields of Kubernetes that contain quantities, or maps of them.
+/// Whether a Kubernetes field of this name holds a quantity or a map of quantities.
 fn holds_quantities(field: &str) -> bool {
     matches!(
         field,

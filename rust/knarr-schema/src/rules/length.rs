@@ -10,7 +10,7 @@ use serde::Deserialize;
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Length {
     max: usize,
-    /// The detail of an Invalid error, instead of Too long.
+    /// If set, report an Invalid error with this detail instead of TooLong or TooMany.
     #[serde(default)]
     invalid: Option<Text>,
 }

@@ -130,7 +130,7 @@ fn validate_common(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_owners(scope.get("ownerReferences"), &scope.path.field("ownerReferences"), errors);
 }
 
-/// Keys are checked in lower case; for values there is only the limit of the total size.
+/// Validates the lowercased keys and the total size of annotations.
 pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let mut size = 0;
     for (key, value) in value.as_map().into_iter().flat_map(|map| map.iter()) {
@@ -151,7 +151,7 @@ fn validate_owners(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
         let place = *path;
         let text = |name: &str| owner.get(name).and_then(Value::as_str).unwrap_or("");
         let api_version = text("apiVersion");
-        // Without a slash it is only a version; more than one slash is invalid.
+        // Accept `version` or `group/version`.
         if api_version.is_empty() || api_version.ends_with('/') || api_version.matches('/').count() > 1 {
             errors.push(FieldError::invalid(place.child("apiVersion"), api_version, "version must not be empty"));
         }

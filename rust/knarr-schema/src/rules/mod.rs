@@ -127,7 +127,7 @@ impl<'d> Builder<'d> {
         Self { docs, library, names: Vec::new() }
     }
 
-    /// The id of a group. Errors: it does not exist.
+    /// Returns the id of a named group. Fails if there is no such group.
     pub fn group(&mut self, name: &str) -> Result<GroupId, CompileError> {
         if let Some(known) = self.names.iter().position(|n| *n == name) {
             return Ok(GroupId(known));

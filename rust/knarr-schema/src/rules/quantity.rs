@@ -9,10 +9,10 @@ use serde::Deserialize;
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct QuantityNode {
-    /// Greater than zero, not only at least zero.
+    /// Reject zero as well.
     #[serde(default)]
     positive: bool,
-    /// Without fractions (for things that are counted).
+    /// Reject fractions, for resources that are counted.
     #[serde(default)]
     integer: bool,
 }

@@ -1,5 +1,5 @@
-//! `range`: a number must be within limits. An absent one is checked only with `zero` (for a plain integer in Go, which
-//! is then 0).
+//! `range`: a number must be within limits. With `zero`, an absent number counts as 0, like a non-pointer integer in
+//! Go; otherwise it is not checked.
 
 use super::Scope;
 use super::text::Text;

@@ -13,7 +13,7 @@ use serde_json::Value as Json;
 pub struct Reference {
     list: ValueRef,
     key: Str,
-    /// The detail of an Invalid error, instead of Not found.
+    /// If set, report an Invalid error with this detail instead of NotFound.
     invalid: Option<Text>,
 }
 

@@ -14,7 +14,7 @@ pub struct Required {
     /// Only null counts as missing, not an empty string, list or struct (for a pointer in Go).
     #[serde(default)]
     pointer: bool,
-    /// A zero counts as missing too (for a plain integer in Go).
+    /// Zero also counts as missing (for a non-pointer integer in Go).
     #[serde(default)]
     number: bool,
 }

@@ -22,7 +22,7 @@ pub struct Scope<'a> {
     pub groups: &'a dyn Apply,
 }
 
-/// The root of a group.
+/// The value that a rule group is applied to, with a link to the calling group's frame.
 pub struct Frame<'a> {
     pub value: &'a Value,
     pub old: Option<&'a Value>,
@@ -59,7 +59,7 @@ impl<'a> Scope<'a> {
     }
 }
 
-/// Whether it is Go's zero value of a string, list, map or pointer: null, "", [] or {}.
+/// Whether a value is null, "", [] or {}: Go's zero value of a pointer, string, list or map.
 pub fn is_unset(value: &Value) -> bool {
     match value {
         Value::Null => true,
@@ -79,7 +79,7 @@ pub trait Apply {
     fn apply(&self, group: GroupId, scope: &Scope<'_>, errors: &mut Vec<FieldError>);
 }
 
-/// For conditions, which do not run groups.
+/// A no-op [`Apply`] for scopes that never run groups, such as those of conditions.
 pub struct NoGroups;
 
 impl Apply for NoGroups {

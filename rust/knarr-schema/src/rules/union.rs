@@ -11,7 +11,7 @@ use serde_json::Value as Json;
 #[derive(Debug)]
 pub struct Union {
     members: Vec<(Str, Vec<Node>)>,
-    /// The detail of a Required error if no member is set; None: that is allowed.
+    /// The detail of the Required error if no member is set. None allows an empty union.
     none: Option<Text>,
     many: Text,
 }

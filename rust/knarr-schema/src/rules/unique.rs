@@ -15,9 +15,9 @@ pub struct Unique {
     report: Option<Str>,
     /// Ignore items whose (first) key is empty.
     skip_empty: bool,
-    /// The detail of an Invalid error with the value, instead of Duplicate.
+    /// If set, report an Invalid error with this detail instead of Duplicate.
     invalid: Option<Text>,
-    /// Ignore an item that has other errors, so that only these are reported.
+    /// Do not report duplicates of an item that already has other errors.
     sound: bool,
     /// Show the whole item, or only the key fields as an object.
     show: Show,
@@ -75,7 +75,7 @@ impl Unique {
             if self.skip_empty && self.by.first().is_some_and(|name| super::is_unset(key(name))) {
                 continue;
             }
-            // Canonical JSON can be used for comparing and sorting, and keys are short.
+            // Compare items by the canonical JSON of their keys, which are short.
             let mut text = Vec::new();
             if self.by.is_empty() {
                 knarr_value::json::write(item, &mut text);

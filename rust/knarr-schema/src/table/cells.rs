@@ -77,13 +77,13 @@ pub fn count_cell(row: &Row<'_>) -> Value {
     (n as i64).into()
 }
 
-/// The texts of a list.
+/// Joins a list of strings with commas.
 pub fn texts_cell(row: &Row<'_>) -> Value {
     let list = at_path(row).and_then(Value::as_list).unwrap_or_default();
     none_if_empty(list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(","))
 }
 
-/// A selector that is a map of labels; `spec.selector` if the column has no path.
+/// Formats a map of labels as a selector. Reads `spec.selector` if the column has no path.
 pub fn selector_labels_cell(row: &Row<'_>) -> Value {
     let selector = if row.path.is_empty() { row.object.path(&["spec", "selector"]) } else { at_path(row) };
     let selector = selector.and_then(Value::as_map);
@@ -93,7 +93,7 @@ pub fn selector_labels_cell(row: &Row<'_>) -> Value {
     none_if_empty(pairs.join(","))
 }
 
-/// The first few entries, and the number of further ones.
+/// Joins the first few entries and appends `+ N more...` for the rest.
 pub fn join_truncated(shown: Vec<String>, count: usize) -> Value {
     let text = shown.iter().take(ENTRIES_SHOWN_MAX).cloned().collect::<Vec<_>>().join(",");
     match count {
