@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 DEFAULT_ROUTE_PROBES = ("192.0.2.1", "2001:db8::1")  # Only a default route leads to these reserved addresses.
-# The links of knarr, of other container networks and of virtual machines on this host.
+# Matches the links of knarr, of other container networks and of virtual machines on this host.
 LOCAL_LINKS = re.compile(r"lo|br-[0-9a-f]{12}|(knarr|cni|docker|podman|virbr|lx[cd]br|flannel|cilium|kube-|weave).*")
 SIOCGIFFLAGS, SIOCGIFADDR, IFF_RUNNING = 0x8913, 0x8915, 0x40
 

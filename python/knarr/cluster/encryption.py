@@ -38,7 +38,7 @@ def restore_keys(config: Config, content: bytes) -> None:
     check_directory(config)
     make_directory(config.paths.pki, 0o700)
     file = key_file(config)
-    # beside the key file, so that the keys never touch another disk
+    # Put the copy beside the key file, so that the keys never touch another disk.
     with reporting_file_errors(), tempfile.NamedTemporaryFile(dir=file.path.resolve().parent, prefix=".keys-") as copy:
         copy.write(content)
         copy.flush()
@@ -53,7 +53,7 @@ def status(config: Config) -> Status:
 
 
 def enable(config: Config, say: Say) -> Status:
-    """Encrypt all Secrets, and wait until no master has a plain one. Raises Refusal."""
+    """Encrypt all Secrets, and wait until no master has an unencrypted copy. Raises Refusal."""
     require_master(config)
     with translate_api_errors("cannot enable encryption", "see docs/encryption.md"):
         call(config, "POST", f"{PATH}/enable", {})
@@ -139,7 +139,7 @@ def status_lines(found: Status) -> list[str]:
 
 
 def status_problem(found: Status) -> Refusal | None:
-    """The first problem that a master reports. One whose key file is gone would not start again."""
+    """The first problem that a master reports, such as a lost key file, which would prevent its next start."""
     for each in found.get("masters", ()):
         if each["problem"]:
             hint = f"run `knarr status` on {each['name']}; see docs/encryption.md"

@@ -59,7 +59,7 @@ async def _save(where: str, name: str, archive: Path) -> None:
 
 
 def build(config: Config, folder: str, name: str, nodes: Sequence[str], say: Say) -> None:
-    """Build an image with the builder that is here, and load it onto the nodes. Raises Refusal."""
+    """Build an image with the local Docker or buildah, and load it onto the nodes. Raises Refusal."""
     require_image_store(config)
     if not any((Path(folder) / file).is_file() for file in ("Dockerfile", "Containerfile")):
         raise Refusal(f"{folder} has no Dockerfile", "name the folder that contains it")

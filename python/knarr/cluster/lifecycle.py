@@ -126,7 +126,7 @@ def prepare_start(config: Config) -> None:
         in_child(check_store, "the store could not be checked")
         prepare(config)
     except Refusal as refusal:
-        # a refusal of new flags says nothing about the saved cluster
+        # Record the failure only if it happened with the saved settings, not with new flags.
         if supervisor_of(config) is None and saved_settings(config.data_dir) and load(config.data_dir) == config:
             failures.save_refusal(config, failures.UP, refusal)
         raise
@@ -162,13 +162,13 @@ def run_preflight(config: Config, say: Say) -> None:
 
 
 def refuse_abandoning_pods(config: Config) -> None:
-    """Pods outlive the roles, and a node with another name or runtime would not find them. They would run a second
-    time on the same volumes, and `knarr down` would miss the first. Raises Refusal."""
+    """Raises Refusal if the node's name or runtime changes while pods may be running. The node would not find them:
+    they would run a second time on the same volumes, and `knarr down` would miss the old ones."""
     if os.geteuid() != 0 or not saved_settings(config.data_dir):
         return
     before = load(config.data_dir)
     changed = [flag for flag in config.differing_flags(before) if flag in ("--node-name", "--runtime")]
-    if config.cri and not before.cri:  # a new endpoint after another one may be the same runtime
+    if config.cri and not before.cri:  # Going from one endpoint to another may keep the same runtime.
         changed.append("--cri")
     if not changed:
         return

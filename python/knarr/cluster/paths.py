@@ -20,7 +20,7 @@ class Paths:
 
     @property
     def config_copy(self) -> Path:
-        """A copy of `config`, which is read if that is missing."""
+        """A copy of config.json, which is read if the original is missing."""
         return self.data_dir / "config.copy"
 
     @property
@@ -75,7 +75,7 @@ class Paths:
 
     @property
     def snapshot_scratch(self) -> Path:
-        """Where a new snapshot is verified. Whoever saves one holds its lock."""
+        """The directory where new snapshots are verified. It is locked while a snapshot is saved."""
         return self.run / "snapshots"
 
     @property

@@ -80,7 +80,7 @@ class PublishedState:
 
 
 def read_published(config: Config) -> PublishedState:
-    """Raises ApiError, Refusal."""
+    """Read the rotation state from the Secret, or from the local copy if that is newer. Raises ApiError, Refusal."""
     require_master(config)
     pki = config.paths.pki
     own = rotation_state.read_local(pki)  # Read it first, so that a race cannot make it newer than the Secret.
@@ -152,7 +152,7 @@ def _objects_behind(config: Config, state: Rotation) -> Iterator[Laggard]:
 
 
 def find_laggards(config: Config, state: Rotation, skipped: Sequence[str] = ()) -> list[Laggard]:
-    """`skipped` has patterns of names to ignore; masters cannot be skipped. Raises ApiError, Refusal."""
+    """The hosts or objects that are behind. `skipped` patterns never match masters. Raises ApiError, Refusal."""
 
     def counts(each: Laggard) -> bool:
         return each.kind == "master" or not any(fnmatchcase(each.name, pattern) for pattern in skipped)
@@ -291,7 +291,7 @@ class RotationDriver:
         return since[0]
 
     def _delete_join_tokens(self, state: Rotation) -> None:
-        """Whoever had the old keys may know the join tokens, and could get new credentials with them."""
+        """Delete join tokens that predate the rotation: whoever had the old keys could get new ones with them."""
         with translate_api_errors("cannot list the tokens"):
             found = list(_list_all(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
         for secret in found:

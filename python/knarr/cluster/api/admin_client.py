@@ -17,7 +17,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 
 T = TypeVar("T")
-SECONDS_MAX = 5.0  # for a probe, or while there is another master to try
+SECONDS_MAX = 5.0  # The timeout of a probe, and of a request while there is another master to try.
 LAST_SERVER_SECONDS_MAX = 60.0
 MEMBERS = "/knarr/v1/members"
 NO_NODE = "its Node does not exist"

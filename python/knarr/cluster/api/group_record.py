@@ -47,7 +47,7 @@ def successor(new_id: str, *earlier: Group | None) -> Group:
 
 
 def parse_group(value: Any) -> Group | None:
-    """The group in a JSON value; None if it is not one."""
+    """Parse a group from a JSON value; None if the value is malformed."""
     match value:
         case {"id": str(name), "recoveries": int(recoveries), "founded": int(founded)} if min(recoveries, founded) >= 0:
             return Group(name, recoveries, founded)
@@ -56,7 +56,7 @@ def parse_group(value: Any) -> Group | None:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """A node records only the group. Addresses are those of the API, as ADDRESS:PORT."""
+    """The contents of group.json. A node records only the group. Addresses are the API's, as ADDRESS:PORT."""
 
     group: Group
     member: int = 0  # This master's id; 0 until its store exists.
@@ -87,12 +87,12 @@ def read(config: Config) -> Record | None:
 
 
 def write(config: Config, record: Record) -> None:
-    """Raises OSError, also if the data directory is gone."""
+    """Save the record. Raises OSError, also if the data directory is gone."""
     write_atomic(config.paths.group, json.dumps(dataclasses.asdict(record), indent=1).encode(), 0o600)
 
 
 def write_label(store: Path, group: Group) -> None:
-    """Raises OSError."""
+    """Label the store's directory with its group. Raises OSError."""
     if parse_group(_read_json(store / LABEL_FILE)) != group:
         write_atomic(store / LABEL_FILE, json.dumps(dataclasses.asdict(group)).encode(), 0o600)
 

@@ -32,7 +32,7 @@ def own_address(config: Config) -> str:
 
 
 def api_address(member: str) -> str:
-    """The API address of a member: its port is one below that for replication."""
+    """Convert a member's Raft address to its API address, whose port is lower by one."""
     host, _, port = member.rpartition(":")
     return f"{host}:{int(port) - 1}"
 

@@ -16,7 +16,7 @@ SECONDS_MAX = 2.0
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """A master that responds. One of an older release reports no group, and the member id 0."""
+    """A master that responded to a probe. An older release reports no group, and the member id 0."""
 
     address: str
     ready: bool

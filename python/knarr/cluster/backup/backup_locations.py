@@ -55,7 +55,7 @@ def local_file(location: str, s3: Mapping[str, Any]) -> Iterator[Path]:
 
 
 def list_backups(location: str, s3: Mapping[str, Any]) -> list[Backup]:
-    """The files in a directory or below a prefix, oldest first, without drafts. Raises Refusal, OSError."""
+    """The files in a directory or below a prefix, oldest first, except partial ones. Raises Refusal, OSError."""
     if is_url(location):
         prefix = parse(location)
         found = Bucket(prefix.bucket, s3).objects(prefix)

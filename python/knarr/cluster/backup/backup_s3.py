@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from obstore.store import ClientConfig, S3Config
 
 CONNECT_SECONDS_MAX: Final = 10
-READ_SECONDS_MAX: Final = 120  # it includes the upload of one part
+READ_SECONDS_MAX: Final = 120  # This timeout also covers the upload of one part.
 TRANSFER_SECONDS_MAX: Final = 3 * 3600
 RETRIES_MAX: Final = 3  # S3 expects clients to repeat a request after a 500 or 503
 PART_BYTES: Final = 5 << 20  # the least that S3 accepts
@@ -91,7 +91,7 @@ class Bucket:
             if stored.digest() != expected:
                 raise Refusal(f"{url} differs from what was uploaded", "check the S3 server and its disks")
         except Refusal:
-            with suppress(Refusal):  # the first error says more
+            with suppress(Refusal):  # The original error is more useful.
                 self.delete(url)
             raise
 

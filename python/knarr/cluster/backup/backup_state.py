@@ -38,7 +38,7 @@ class State:
 
 
 def read(config: Config) -> State:
-    """A lost or damaged file only means that the existing backups are never deleted."""
+    """Load the state. If the file is lost or damaged, it is empty, and existing backups are never deleted."""
     try:
         saved = json.loads(config.paths.backup_state.read_bytes())
         backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])

@@ -26,7 +26,7 @@ from knarr.cluster.supervision import notify
 from knarr.cluster.supervision.processes import command
 from knarr.kits import prometheus
 
-POLL_SECONDS: Final = 30  # The clock may jump, and users make backups too.
+POLL_SECONDS: Final = 30  # Poll, because the clock may jump and users make backups too.
 BACKUP_SECONDS_MAX: Final = 3 * 3600
 INTERRUPT_SECONDS_MAX: Final = 2
 OOM_SCORE: Final = 1000  # if the second store does not fit into memory, the kernel kills the backup, not the server
@@ -92,13 +92,13 @@ class BackupTimer:
         with subprocess.Popen(
             arguments, env=environment, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
         ) as child:
-            with suppress(OSError):  # it may have ended
+            with suppress(OSError):  # The child may have exited already.
                 Path(f"/proc/{child.pid}/oom_score_adj").write_text(str(OOM_SCORE))
             while not self.stopping.is_set() and time.monotonic() < end:
                 with suppress(subprocess.TimeoutExpired):
                     output = child.communicate(timeout=0.2)[0]
                     return child.returncode, output.decode(errors="replace").strip()
-            child.send_signal(signal.SIGINT)  # it removes its draft
+            child.send_signal(signal.SIGINT)  # On SIGINT, the child removes its partial file.
             with suppress(subprocess.TimeoutExpired):
                 child.wait(INTERRUPT_SECONDS_MAX)
             child.kill()

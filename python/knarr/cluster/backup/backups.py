@@ -119,7 +119,7 @@ def is_intact(backup: Backup) -> bool:
 
 
 def _free_name(config: Config, state: State, now: float, location: str, exists: Callable[[str], bool]) -> str:
-    """An unused name. Those of recorded backups are never reused, because retention would delete the new file."""
+    """Choose a new path. Recorded paths are never reused, because retention would delete the new file."""
     recorded = {each.path for each in state.backups}
     stem = f"knarr-{config.node_name[:200]}-{time.strftime('%Y%m%dT%H%M%SZ', time.gmtime(now))}"
     suffix = ".tar.age" if config.snapshot_recipients else ".tar"

@@ -38,7 +38,7 @@ class Contents:
 def write(
     out: IO[bytes], about: Mapping[str, Any], files: Mapping[str, bytes], store: Path, recipients: Sequence[bytes]
 ) -> None:
-    """Raises OSError."""
+    """Write the archive, encrypted if there are recipients. Raises OSError."""
     members = {ABOUT: json.dumps({**about, "checksums": True}, indent=1).encode(), **files}
     digests = {name: hashlib.sha256(content).hexdigest() for name, content in members.items()}
     encrypted = age.Writer(out, recipients) if recipients else None
@@ -149,7 +149,7 @@ def _format_checksums(digests: Mapping[str, str]) -> bytes:
 
 
 def create_store(file: Path, store: Path, data: Path, name: str, address: str, skipped_revisions: int) -> str:
-    """Returns the new group's id. Raises Refusal."""
+    """Create a store from the snapshot's data, and return the new group's id. Raises Refusal."""
     from knarr import _core
 
     try:

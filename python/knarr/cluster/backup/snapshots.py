@@ -33,7 +33,7 @@ from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.text.timestamps import format_time
 
 NO_LEADER = "noLeader"  # This key of the description marks a snapshot that may lack recent writes.
-SAVE_SECONDS_MAX = 600.0  # How long the file may stop growing.
+SAVE_SECONDS_MAX = 600.0  # Give up when the file has not grown for this long.
 
 
 def save(config: Config, file: Path) -> dict[str, Any]:
@@ -72,11 +72,11 @@ def draft_of(file: Path) -> Path:
 
 @contextmanager
 def verified_draft(config: Config, file: Path) -> Iterator[dict[str, Any]]:
-    """Write and verify the draft of `file`, and yield its description. The caller holds `lock_scratch`, and may
-    `publish` the draft. Raises Refusal, OSError."""
+    """Write and verify a snapshot at the temporary path of `file`, and yield its description. The caller holds
+    `lock_scratch`, and may `publish` the snapshot. Raises Refusal, OSError."""
     draft = draft_of(file)
     recipients = [age_keys.parse_recipient(each) for each in config.snapshot_recipients]
-    # The master has none of the administrator's private keys. It verifies with one that it forgets afterwards.
+    # The master lacks the administrator's private keys, so it verifies the file with a throwaway key.
     identities = [age.new_identity()] if recipients else []
     try:
         draft.unlink(missing_ok=True)
@@ -129,8 +129,8 @@ def save_store(config: Config) -> tuple[dict[str, Any], Path]:
 
 
 def collect_files(config: Config) -> dict[str, bytes]:
-    """Call this after saving the store, so that it includes all keys of the Secrets. Raises Refusal, OSError."""
-    with lock_directory(config.paths.data_dir):  # a rotation replaces them one by one
+    """Read the keys and settings. Save the store first, so that no Secret's key is missed. Raises Refusal, OSError."""
+    with lock_directory(config.paths.data_dir):  # A rotation replaces the key files one by one.
         files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
     files[SECURITY_SETTINGS] = json.dumps(security.shared_settings(config)).encode()
     if (keys := encryption.backup_keys(config)) is not None:

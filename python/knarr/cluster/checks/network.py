@@ -46,7 +46,7 @@ def routes(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def overlapping_routes(ranges: Mapping[str, str]) -> list[Result]:
-    """`ranges` maps the name for messages to the CIDR."""
+    """Report the host's routes that overlap `ranges`, which maps a display name to a CIDR."""
     foreign = [route for route in ip_json("-4", "route", "show") if is_foreign(route)]
     return [found for flag, cidr in ranges.items() for route in foreign if (found := overlap(flag, cidr, route))]
 

@@ -33,7 +33,7 @@ def role_ports(config: Config, _host: Host) -> Iterator[Result]:
     if role_of(config, "agent") is None:
         fixes[config.node_ip, AgentConfig.port] = "stop it, or give this node another address with --node-ip"
         fixes[config.forwarder_host, config.forwarder_port] = other_port
-    # one problem for each fix is enough
+    # Report only one problem for each distinct fix.
     problems = {found.fix: found for place, fix in reversed(fixes.items()) if (found := bind_error(*place, fix))}
     yield from problems.values() or [ok("no other program uses the cluster's ports")]
 
@@ -79,7 +79,7 @@ def tunnel(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def describe_listener(address: str, port: int) -> str:
-    """` by NAME (pid N)`, if it can be found out."""
+    """Name the process that listens on a port, as ` by NAME (pid N)`; "" if it is unknown."""
     inodes = listener_inodes(address, port)
     for entry in os.listdir("/proc"):
         if not entry.isdigit():

@@ -60,7 +60,7 @@ def cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
 
 
 async def reported_driver(config: Config) -> str:
-    """Raises OSError."""
+    """Ask the runtime for its cgroup driver. Raises OSError."""
     from knarr.agent.runtime import RuntimeCallError
     from knarr.agent.runtime.cri import CriRuntime
     from knarr.agent.runtime.docker.engine import Engine

@@ -32,7 +32,7 @@ API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be
 MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
 HOSTS_LISTED_MAX = 20
 SETTINGS_FILES = ("config.copy", "config.json")
-"""They are deleted last, in this order, so that an interrupted deletion can be repeated."""
+"""These files are deleted last, in this order, so that an interrupted deletion can be repeated."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +241,6 @@ def _delete_entries(data_dir: Path, keep: Collection[str] = ()) -> None:
     for name in (*(entry.name for entry in data_dir.iterdir() if entry.name not in last), *last):
         if name not in keep:
             tree.remove(data_dir / name)
-    # A mount or link was set up by the administrator.
+    # Keep the directory itself if it is a mount or link, which the administrator set up.
     if not keep and not mount_points(data_dir.resolve()) and not data_dir.is_symlink():
         data_dir.rmdir()

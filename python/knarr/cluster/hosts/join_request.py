@@ -66,7 +66,7 @@ def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, An
 
 
 def find_ca(bundle: str, ca_hash: str) -> str:
-    """The one among several CAs (PEM) whose key has this hash; "" if there is none. Raises ValueError."""
+    """Find the CA in a PEM bundle whose key has this hash; "" if there is none. Raises ValueError."""
     from knarr.kits.crypto.certificates import key_hash
 
     return next((each for each in blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
@@ -167,7 +167,7 @@ def fetch_pinned_ca(url: str, ca_hash: str) -> str:
     try:
         authority = send(unverified, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
         found = key_hash(authority)
-        # Nothing vouches for the other CAs in this response.
+        # Trust only the pinned CA: the other CAs in this response are unverified.
         pinned = find_ca(authority.decode(), ca_hash)
         now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
     except (ConnectionFailed, OSError, EOFError) as cause:

@@ -27,7 +27,7 @@ LEAVE = "/knarr/v1/leave"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
-DRAIN_SECONDS_MAX = 180.0  # How long no pod may end, in addition to the longest grace period.
+DRAIN_SECONDS_MAX = 180.0  # Give up if no pod terminates for this long, plus the longest grace period.
 DRAIN = Options(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 
 
@@ -94,7 +94,7 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
             raise Refusal(
                 "this is the only master", "join another master first. Only to delete the whole cluster: `knarr reset`"
             )
-        if not config.store:  # before the pods are evicted
+        if not config.store:  # Check that the member can be removed before evicting its pods.
             with translate_api_errors("this master cannot leave"):
                 call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
     doomed = deletion.report_impact(config, say, leaving=True)  # after the drain, a node may not read its volumes
@@ -122,7 +122,7 @@ def drain(config: Config, say: Say) -> None:
         except NotFound:
             return  # the Node is already deleted, so it has no pods here
     pods = evictable_pods(config)
-    uids = {pod["metadata"]["uid"] for pod in pods}  # as for kubectl, pods that come back do not count
+    uids = {pod["metadata"]["uid"] for pod in pods}  # Like kubectl, ignore pods that are created during the drain.
     grace = max((pod["spec"].get("terminationGracePeriodSeconds", 0) for pod in pods), default=0)
     deadline = Deadline(DRAIN_SECONDS_MAX + grace)
 
@@ -179,7 +179,7 @@ def move(config: Config, moved: Mapping[str, str], say: Say) -> None:
         config = dataclasses.replace(config, node_ip=own)
     config = startup.with_current_address(config, say) if config.master else config
     lifecycle.stop_servers(config, say)
-    record = group_record.read(config)  # the server has written it once more
+    record = group_record.read(config)  # Read it again, because the server writes it when it stops.
     if config.master:
         ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
         by_name = {name: f"{bracketed(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}

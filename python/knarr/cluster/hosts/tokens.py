@@ -47,7 +47,7 @@ class Token:
 
 
 def create(config: Config, master: bool, seconds: float) -> Token:
-    """Create a token that is valid for this time; 0: until it is deleted. Raises Refusal."""
+    """Create a token that is valid for `seconds`, or until it is deleted if that is 0. Raises Refusal."""
     for each in list_tokens(config):
         if (each.seconds_left() or 1) <= 0:
             delete(config, each.id)

@@ -1,4 +1,4 @@
-"""The certificates of CAs, and the two CAs that each master derives from the key of the cluster's."""
+"""Builds CA certificates, including the Raft and front proxy CAs, which derive from the cluster CA's key."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class DerivedAuthority:
         desired: list[x509.Certificate] = []
         for each in (self.certificate(authority, authority_key), *map(certificate_of, also_trusted)):
             if not any(_is_same(each, other) for other in desired):
-                # keep the copy that is there: the store closes its connections when one disappears
+                # Keep the existing copy, because the store closes its connections when a CA disappears.
                 desired.append(next((other for other in present if _is_same(each, other)), each))
         if desired != present:
             write_private(path, "".join(map(pem_of, desired)).encode())
@@ -93,7 +93,7 @@ def derived_bytes(authority_key: ec.EllipticCurvePrivateKey, label: bytes, lengt
 
 
 def derived_key(authority_key: ec.EllipticCurvePrivateKey, label: bytes) -> ec.EllipticCurvePrivateKey:
-    """The derived bytes are 128 bits longer than the key, so that the remainder is unbiased."""
+    """Derive a P-256 key. It takes 128 more bits than the key has, to avoid modulo bias."""
     derived = derived_bytes(authority_key, label, 48)
     return ec.derive_private_key(int.from_bytes(derived) % (P256_ORDER - 1) + 1, ec.SECP256R1())
 
@@ -114,7 +114,7 @@ def signed_authority(
     issuer: x509.Name,
     issuer_key: ec.EllipticCurvePrivateKey,
 ) -> x509.Certificate:
-    """The certificate of a CA that another one may have signed."""
+    """Build a CA certificate that `issuer` signs."""
     usage = x509.KeyUsage(
         digital_signature=True,
         key_cert_sign=True,

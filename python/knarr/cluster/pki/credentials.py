@@ -103,7 +103,7 @@ def _check_renewable(config: Config) -> None:
 
 
 def bundle(pki: Path) -> str:
-    """The trusted CAs (PEM). After a rotation, a start writes them again from its state."""
+    """The trusted CAs (PEM), from the rotation state if there is one, otherwise from ca.crt."""
     if (state := rotation_state.read_local(pki)) is not None:
         return keyring.bundle_of(pki, state)
     read_certificate(pki / "ca.crt")

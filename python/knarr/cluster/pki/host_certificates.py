@@ -170,13 +170,13 @@ def ensure_front_proxy(
 
 
 def require_new_cluster(folder: Path, missing: Path) -> None:
-    """If this host had a cluster, a new CA would invalidate everything that was issued. Raises Refusal."""
+    """Raises Refusal if this host already had a cluster, because a new key would invalidate all credentials."""
     if any((folder.parent / name).exists() for name in CLUSTER_MARKERS):
         raise Refusal(f"{missing} is missing", repair_hint(missing))
 
 
 def ensure_token_key(folder: Path) -> None:
-    """The key pair that signs and verifies ServiceAccount tokens."""
+    """Create the key pair for ServiceAccount tokens, if it is missing."""
     private, public = folder / "sa.key", folder / "sa.pub"
     if private.exists():
         key = read_key(private)

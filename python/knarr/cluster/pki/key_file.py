@@ -49,7 +49,7 @@ def key_file_problem(config: Config) -> Refusal | None:
 
 
 def check_directory(config: Config) -> None:
-    """The directory is never created, because it may be a mount that is absent. Raises Refusal."""
+    """Raises Refusal if the key file's directory is missing. It is not created, as it may be an absent mount."""
     directory = key_file(config).path.parent
     if directory != config.paths.pki and not directory.is_dir():
         raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")

@@ -51,9 +51,9 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.crypto.pem import blocks
 
-CHAIN_MAX = 4  # A client of the first CA survives so many rotations. rustls follows at most six intermediates.
+CHAIN_MAX = 4  # How many rotations a client of the first CA survives. rustls follows at most six intermediates.
 SEAL_LABEL = b"knarr rotation seal 1"
-SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # so that the signature cannot pass for that of a certificate
+SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # Keeps the signature from being valid for a certificate.
 NONCE_BYTES = 12
 ECDSA = ec.ECDSA(hashes.SHA256())
 
@@ -199,9 +199,9 @@ def apply(pki: Path, is_master: bool) -> Rotation | None:
     if state is None:
         return None
     if is_master and not all((pki / file).exists() for file in ("ca.key", "sa.key")):
-        return None  # the caller reports that
+        return None  # The caller reports the missing key.
     if is_master and _unlisted_key_files(pki, state):
-        return None  # somebody has put other keys there
+        return None  # The keys were replaced outside of a rotation.
     write_if_changed(pki / "ca.crt", bundle_of(pki, state))
     if is_master:
         write_if_changed(pki / "sa.pub", "".join(state.token_keys))
@@ -213,7 +213,7 @@ def apply(pki: Path, is_master: bool) -> Rotation | None:
 
 
 def bundle_of(pki: Path, state: Rotation) -> str:
-    """The CAs of a state (PEM). One whose dates this host has extended stays as it is."""
+    """The CAs of a state (PEM). If this host has extended a CA's validity, the extended copy is kept."""
     present = []
     with suppress(FileNotFoundError, ValueError):
         present = x509.load_pem_x509_certificates((pki / "ca.crt").read_bytes())

@@ -60,7 +60,7 @@ def prepare(config: Config) -> None:
 
 
 def forget_previous_address(config: Config) -> None:
-    """A single master with a new address must not take its old one for a second master."""
+    """Drop a single master's old address, which would otherwise look like a second master."""
     saved = saved_settings(config.data_dir)
     if config.master and saved and saved["node_ip"] != config.node_ip:
         previous = f"{bracketed(saved['node_ip'])}:{saved.get('port')}"

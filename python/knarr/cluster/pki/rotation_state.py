@@ -84,6 +84,6 @@ def read_local(pki: Path) -> Rotation | None:
 
 
 def is_switching(pki: Path) -> bool:
-    """Whether other masters may have other private keys than this one, which can be one stage behind them."""
+    """Whether the masters may have different private keys now, because this master can be one stage behind."""
     state = read_local(pki)
     return state is not None and state.stage in (TRUSTED, SIGNING)

@@ -95,7 +95,7 @@ def for_cluster(config: Config) -> None:
     async def follow_keys(companion: Companion) -> None:
         await node_key_follower.follow_on_node(config, companion)
 
-    # hollow pods have no network
+    # Hollow pods have no network, so a hollow node does not claim the network namespace.
     with node_netns.hold_claim(config) if config.real else nullcontext():
         start(agent, paths.kubeconfig("proxy"), dns, (follow_masters, follow_group, follow_keys))
 

@@ -16,7 +16,7 @@ from knarr.controllers.runtime.main import run_until_outdated
 
 
 def for_cluster(config: Config) -> None:
-    """Run next to this machine's server until SIGTERM. They start again at each stage of a key rotation."""
+    """Run the controllers next to this machine's server until SIGTERM. Each key rotation stage restarts them."""
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
         serial = key_followers.loaded_serial(config, "server")  # Read it first, so that the files are at least as new.

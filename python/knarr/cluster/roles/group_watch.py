@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 
 class GroupWatch:
-    """Create it before the server listens. It sets `stop` when the server has to end. Raises OSError."""
+    """Monitors this master's group, and sets `stop` when it must end. Create it before serving. Raises OSError."""
 
     def __init__(self, config: Config, store: _core.Store, gateway: _core.Gateway, stop: threading.Event) -> None:
         self._config = config
@@ -91,7 +91,7 @@ class GroupWatch:
                     self._saved = self._record
 
     def _is_deleted(self) -> bool:
-        """Whether the whole data directory was deleted. It must not come back."""
+        """Whether the whole data directory was deleted, in which case no write may recreate it."""
         paths = self._config.paths
         return not paths.config.exists() and not paths.config_copy.exists()
 
@@ -126,7 +126,7 @@ class GroupWatch:
             self._check_files()
 
     def _lock_inode(self) -> int | None:
-        """The store keeps this file open, so no other file can get its number."""
+        """The inode of the store's lock file. The store keeps the file open, so the number is never reused."""
         try:
             return (self._config.paths.store / "lock").stat().st_ino
         except (FileNotFoundError, NotADirectoryError):
@@ -149,12 +149,12 @@ class GroupWatch:
         self._stop_serving(Refusal(message, store_guard.repair_hint(config)))
 
     def _rescue(self) -> None:
-        """Let the store write its state from memory, which is the last copy. Saving it to a file does that."""
+        """Memory has the last copy of the data. Saving a snapshot makes the store write its own files again."""
         copy = self._config.paths.run / "rescued"
         try:
             self._gateway.stop()
             self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
-            # An `rm -r` that is still at work cannot remove a directory that has a new file.
+            # Write the label first: a running `rm -r` cannot remove a directory that has a new file.
             group_record.write_label(self._config.paths.store, self._record.group)
             self._store.save(copy)
             (self._config.paths.store / store_guard.RESCUE_MARKER).touch()

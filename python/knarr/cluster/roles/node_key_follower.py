@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 PROCESS_POLL_SECONDS = 0.1  # How often the agent checks the other processes.
 PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports that they have not loaded the keys.
-RECHECK_SECONDS = 30.0  # a Node that was created again has lost its annotation
+RECHECK_SECONDS = 30.0  # Check periodically, because a recreated Node has lost its annotation.
 
 
 async def follow_on_node(config: Config, companion: Companion) -> None:

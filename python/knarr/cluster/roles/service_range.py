@@ -20,7 +20,7 @@ ADDRESS: Final = ("networking.k8s.io", "v1", "servicecidrs", "", "kubernetes")
 
 
 def confirm(local: Local, config: Config) -> bool:
-    """Returns False if the store cannot tell yet; then call it again later. Raises Refusal, OSError."""
+    """Accept or revert a changed range. Returns False if the store cannot tell yet. Raises Refusal, OSError."""
     previous = config.previous_service_cidr
     if previous is None:
         return True

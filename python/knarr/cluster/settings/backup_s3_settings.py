@@ -56,7 +56,7 @@ def is_url(location: str | None) -> bool:
 
 
 def parse(text: str) -> Url:
-    """Raises Refusal."""
+    """Parse an s3:// URL. Raises Refusal."""
     scheme, _, rest = text.partition("://")
     bucket, _, key = rest.rstrip("/").partition("/")
     hint = (
@@ -77,7 +77,7 @@ def from_config(config: Config) -> dict[str, Any]:
 
 
 def check_server(endpoint: str, region: str) -> None:
-    """Raises Refusal."""
+    """Raises Refusal for an invalid endpoint or region."""
     if endpoint and not ((match := re.fullmatch(ENDPOINT, endpoint)) and 0 < int(match["port"] or 1) < 1 << 16):
         hint = "use https://HOST[:PORT]; keys belong in the file of --snapshot-s3-credentials"
         raise Refusal("--snapshot-s3-endpoint is not the URL of a server", hint)
@@ -86,7 +86,7 @@ def check_server(endpoint: str, region: str) -> None:
 
 
 def require_library() -> None:
-    """Raises Refusal. It does not load the library."""
+    """Raises Refusal if obstore is not installed. It does not import the library."""
     from importlib.util import find_spec
 
     if find_spec("obstore") is None:

@@ -446,5 +446,5 @@ STORE_ACCESS = tuple(each for each in HOST if each.key in ("store-ca", "store-ce
 
 
 def sticky_fields(joined: bool) -> list[str]:
-    """A host that has joined a cluster also keeps the settings that it got from there."""
+    """The fields that survive removal from the file. On a joined host, they include the cluster-wide ones."""
     return [each.field for each in HOST if each.sticky or (joined and each.scope == "cluster")]

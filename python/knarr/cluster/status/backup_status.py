@@ -53,7 +53,7 @@ def status(config: Config) -> dict[str, Any] | None:
 
 
 def _directory_problem(config: Config, state: State) -> Refusal | None:
-    """What is wrong with the directory now. A network file system may block for ever, hence the thread."""
+    """Check the backup directory. A thread does it, because a network file system may block forever."""
     directory = backup_settings.directory(config)
     found: list[Refusal | None] = []
 

@@ -99,7 +99,7 @@ def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | No
 
 
 async def _seconds_ahead(address: str) -> float | None:
-    """A wrong clock breaks certificate checks, so this skips them. It sends no credentials, and only feeds a hint."""
+    """How far this clock is ahead of a master's. Only for hints: TLS is unverified, as a wrong clock breaks it."""
     try:
         theirs = await server_time(Connection((f"https://{address}",), insecure=True), CLOCK_RESPONSE_SECONDS_MAX)
     except (OSError, EOFError, ValueError):
