@@ -2,11 +2,11 @@
 
 Each step is recorded before it is taken, so the next backup finishes or removes what a killed one has left:
 
-    note the name -> write and verify a draft -> note its size -> rename it -> note it as good -> delete old ones
+    note the name -> write and verify a temp file -> note its size -> rename it -> note it as good -> delete old ones
 
-For S3, the draft is in the data directory, and the next backup removes an object that was not noted as good:
+For S3, the temp file is in the data directory, and the next backup removes an object that was not noted as good:
 
-    write and verify a draft -> note name and size -> upload it -> read it back -> note it as good -> delete old ones
+    write and verify it -> note name and size -> upload it -> read it back -> note it as good -> delete old ones
 """
 
 from __future__ import annotations
