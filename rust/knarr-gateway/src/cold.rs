@@ -56,7 +56,7 @@ impl<T: Into<Bytes>> From<T> for ColdBody {
 }
 
 impl ColdReply {
-    /// Illegal headers are omitted.
+    /// Converts this to an HTTP response, omitting invalid headers.
     pub(crate) fn into_reply(self) -> Reply {
         let body = match self.body {
             ColdBody::Whole(bytes) => ReplyBody::whole(vec![bytes]),
@@ -95,11 +95,11 @@ pub struct Reads {
     pub subresource: String,
     pub namespace_from: String,
     pub name_from: String,
-    /// It applies only if this parameter is `true`.
+    /// If set, the entry applies only when this query parameter is `true`.
     pub when: String,
 }
 
-/// The threads for handlers that block. Tenants cannot take those of the cluster's own users.
+/// The threads for blocking handlers. Half are reserved for the control plane and nodes.
 pub struct ThreadShares {
     cluster: Shares,
     tenants: Shares,

@@ -14,7 +14,7 @@ const PREFIXES: [&[u8]; 2] = [b"apiextensions.k8s.io/customresourcedefinitions/"
 /// How long a request waits. Compiling a large definition takes some 50 ms.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Two revisions: of the last changed definition, and up to which definitions are served.
+/// Tracks the revision of the last changed definition, and the revision up to which definitions are served.
 pub struct Definitions {
     changed: watch::Sender<u64>,
     served: watch::Sender<u64>,
@@ -28,14 +28,14 @@ impl Definitions {
         made
     }
 
-    /// The revision of the last changed definition, as soon as it differs from `known`; after `wait` in any case.
+    /// Waits at most `wait` for the revision of the last changed definition to differ from `known`, and returns it.
     pub async fn wait_for_change(&self, known: u64, wait: Duration) -> u64 {
         let mut changed = self.changed.subscribe();
         let news = async { changed.wait_for(|revision| *revision != known).await.map_or(known, |revision| *revision) };
         tokio::time::timeout(wait, news).await.unwrap_or(known)
     }
 
-    /// All definitions up to a revision are served.
+    /// Records that all definitions up to `revision` are served.
     pub fn mark_served(&self, revision: u64) {
         self.served.send_replace(revision);
     }

@@ -69,7 +69,7 @@ struct Shared {
     masters: watch::Sender<Vec<SocketAddr>>,
     /// The masters that the cluster lists as serving. The others may have left it, and are used only after a failure.
     serving: parking_lot::Mutex<Vec<SocketAddr>>,
-    /// The latest group that this host has met.
+    /// The newest group of masters that this host has seen.
     group: parking_lot::Mutex<Option<Group>>,
     ranks: RandomState,
     chosen: watch::Sender<Selection>,
@@ -108,8 +108,8 @@ impl Forwarder {
         Self { shared: Arc::new(shared), stop: watch::Sender::new(false) }
     }
 
-    /// Sets the list of masters. The own one is always included, because it reports itself whether it is ready. An
-    /// empty list is ignored, because some master must have sent it.
+    /// Sets the list of masters. The local master is always included, because it reports its own readiness. An empty
+    /// list is ignored: it must be wrong, since a master sent it.
     pub fn set_masters(&self, mut masters: Vec<SocketAddr>) {
         if !masters.is_empty() {
             masters.extend(self.shared.own.filter(|own| !masters.contains(own)));
@@ -181,7 +181,7 @@ async fn accept(shared: &Arc<Shared>, listener: TcpListener) {
 }
 
 impl Shared {
-    /// One connection, until either side closes it or another master is chosen.
+    /// Forwards one connection until either side closes it or another master is chosen.
     async fn forward(&self, mut client: TcpStream) {
         let mut chosen = self.chosen.subscribe();
         let Some((mut server, master)) = self.dial().await else { return };
@@ -209,8 +209,8 @@ impl Shared {
         None
     }
 
-    /// The chosen master was checked a moment ago. That is enough unless there are earlier groups, one of whose
-    /// masters may have started at its address since.
+    /// Probes whether a master belongs to the known group. The chosen master was just checked and is skipped, unless a
+    /// master of an earlier group could have started at its address since.
     async fn is_in_group(&self, master: SocketAddr, chosen: Option<SocketAddr>) -> bool {
         let needs_check = self.group.lock().as_ref().is_some_and(|group| Some(master) != chosen || group.founded > 0);
         !needs_check
@@ -235,7 +235,7 @@ impl Shared {
         Health::Ready
     }
 
-    /// Lower is better. It does not depend on which other masters exist, so a change moves only the nodes that must.
+    /// Ranks a master; lower is better. Ranks are independent, so a membership change moves as few nodes as possible.
     fn rank(&self, master: SocketAddr) -> (bool, u64) {
         (Some(master) != self.own, self.ranks.hash_one(master))
     }
@@ -276,8 +276,8 @@ impl Shared {
         });
     }
 
-    /// The first ready one of these. The requests start shortly after each other, so that the order decides among ready
-    /// masters, and a dead one causes no delay.
+    /// Returns the first ready master. The probes are staggered, so that the order decides among ready masters, and a
+    /// dead master causes no delay.
     async fn first_ready(&self, masters: Vec<SocketAddr>) -> Option<SocketAddr> {
         let mut asked: FuturesUnordered<_> = masters
             .into_iter()
@@ -337,7 +337,7 @@ async fn monitor_master(shared: &Shared) {
             None if health == Health::Gone => shared.choose(None),
             None => {}
         }
-        // A master's own controllers must not wait.
+        // Masters ignore the poll factor, because their controllers need a fast failover.
         let factor = kept.as_ref().filter(|_| shared.own.is_none()).map_or(1, |kept| kept.factor);
         tokio::select! {
             () = sleep(shared.patience.pause * factor) => {}

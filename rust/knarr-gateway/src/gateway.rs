@@ -58,7 +58,7 @@ pub struct Config {
 pub const BODY_BYTES_MAX: usize = 3 << 20;
 /// Like kube-apiserver's `--request-timeout`.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for current requests when the server stops.
+/// How long running requests may continue when the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
 /// The only object that anonymous users may read: the CA and its signatures, with which a kubelet joins.

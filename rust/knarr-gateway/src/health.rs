@@ -14,12 +14,12 @@ use crate::wire::reply::{self, Reply, text};
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
 /// In a response of /readyz: the master's group and its id there, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
-/// A node must leave a failed master well within the 40 s of its Lease.
+/// The largest poll factor. A node must leave a failed master well within the 40 s of its Lease.
 pub const POLL_FACTOR_MAX: u32 = 10;
 /// The number of probes that a master serves per interval, until the factor reaches its maximum.
 const POLLS_MAX: usize = 200;
 
-/// Every node polls its master, on an anonymous connection. The more there are, the less often each should.
+/// Tells nodes to poll less often as their number grows. Each node polls on one anonymous connection.
 pub fn set_poll_factor(reply: &mut Reply, anonymous_connections: usize) {
     let factor = (anonymous_connections / POLLS_MAX + 1).min(POLL_FACTOR_MAX as usize);
     if factor > 1 {
@@ -37,7 +37,7 @@ pub struct Health {
 struct Check {
     name: String,
     passed: bool,
-    /// Whether /livez has it too.
+    /// Whether the check is also part of /livez.
     live: bool,
 }
 

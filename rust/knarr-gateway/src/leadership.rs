@@ -36,7 +36,7 @@ impl Gateway {
         self.polls.is_active()
     }
 
-    /// The term in which this server leads (0 for none), as soon as it differs from `known`; after `wait` in any case.
+    /// Waits at most `wait` for the term in which this server leads (0 for none) to differ from `known`; returns it.
     pub async fn wait_for_term(&self, known: Term, wait: Duration) -> Term {
         let store = self.machinery.store();
         let news = async {

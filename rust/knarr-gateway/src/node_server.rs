@@ -36,7 +36,7 @@ use crate::wire::upgrade::{self, splice};
 
 /// Maximum size of a request body; no path needs a large one.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// The same for a request with a token, whose body is read before the token is checked.
+/// Maximum body size of a request with a token, whose body is read before the token is checked.
 const UNCHECKED_BODY_BYTES_MAX: usize = 4 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long streams may continue when the server stops.
@@ -169,7 +169,7 @@ async fn forward_upgrade(
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(tcp)).await.map_err(|error| failed(&error))?;
     tokio::spawn(async move {
-        // It ends with the upgrade or the response body, where its errors appear too.
+        // Ignore the result: connection errors also surface in the upgrade or the response body.
         let _ = connection.with_upgrades().await;
     });
     let path = uri.path_and_query().map_or("/", |path| path.as_str());

@@ -25,7 +25,7 @@ use crate::wire::upload::Upload;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an unused connection is kept. Servers that are built on k8s.io/apiserver close them after 90 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Connections that are kept for one APIService.
+/// Maximum number of pooled connections for one APIService.
 const POOLED_MAX: usize = 16;
 
 struct Connection {
@@ -49,7 +49,7 @@ pub(crate) struct Backend {
 }
 
 impl Backend {
-    /// None for a local APIService.
+    /// Returns None for a local APIService, which names no Service.
     pub fn of(api_service: &Value) -> Option<Self> {
         let spec = api_service.get("spec")?;
         let service = spec.get("service").filter(|service| !service.is_null())?;
@@ -79,7 +79,7 @@ impl Backend {
         let address = locate::service(machinery, &self.namespace, &self.service, self.port)?;
         let host = HeaderValue::from_str(&address.to_string()).map_err(|error| error.to_string())?;
         request.headers_mut().insert(HOST, host);
-        // The server may close a kept connection at any time, so other requests get a new one.
+        // Only repeatable requests use the pool, because the server may close a pooled connection at any time.
         let reuses = verify && is_repeatable(&request);
         let (head, body) = request.into_parts();
         if reuses && let Some(mut sender) = self.take(&address) {
@@ -114,7 +114,7 @@ impl Backend {
         Some(kept.remove(at).sender)
     }
 
-    /// The oldest connection makes room, because it is most likely a watch.
+    /// Pools a connection. A full pool drops its oldest connection, which most likely carries a watch.
     fn keep(&self, address: Address, sender: SendRequest<Outgoing>) {
         let mut kept = self.kept.lock();
         if kept.len() >= POOLED_MAX {

@@ -6,7 +6,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use knarr_base::User;
 use knarr_machinery::Status;
 
-/// Adds the headers that name the user. Errors: 400 if one of them would arrive as another text.
+/// Adds the headers that name the user. Errors: 400 if a value cannot be sent unchanged in a header.
 pub fn add_user_headers(headers: &mut HeaderMap, user: &User) -> Result<(), Status> {
     let mut add = |name: &str, text: &str| {
         let value = HeaderValue::from_bytes(text.as_bytes()).ok().filter(|_| text.trim_ascii() == text);
@@ -22,7 +22,7 @@ pub fn add_user_headers(headers: &mut HeaderMap, user: &User) -> Result<(), Stat
     user.extra.iter().try_for_each(|(key, values)| values.iter().try_for_each(|value| add(&extra_header(key), value)))
 }
 
-/// The server lowers the name's case and then decodes it, so capitals are encoded too.
+/// Percent-encodes a key into a header name. Capitals are encoded too, because the server lowercases the name.
 fn extra_header(key: &str) -> String {
     let mut name = "X-Remote-Extra-".to_owned();
     for byte in key.bytes() {

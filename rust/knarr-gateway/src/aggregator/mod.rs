@@ -43,7 +43,7 @@ const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 /// The APIServices that name a Service, and the certificate that their servers trust.
 #[derive(Default)]
 pub struct Aggregator {
-    /// By their keys in the store.
+    /// Indexed by the APIService's key in the store.
     backends: ArcSwap<BTreeMap<Bytes, Arc<Backend>>>,
     certificate: ArcSwapOption<CertifiedKey>,
 }
@@ -71,7 +71,7 @@ impl Aggregator {
     /// Sets the front proxy's client certificate and key (PEM) for new connections. After an error the old ones stay.
     pub fn set_certificate(&self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
         self.certificate.store(Some(Arc::new(tls::certified_key(certificate, key, "front proxy certificate")?)));
-        // A server checks the certificate of a connection again for each request.
+        // Reconnect with the new certificate: servers verify a connection's certificate again for each request.
         self.backends.load().values().for_each(|backend| backend.close_idle());
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Proxies the request of a client.
+//! Proxies client requests to aggregated API servers.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ impl Gateway {
         on_upgrade: Option<OnUpgrade>,
     ) -> Result<Reply, Status> {
         let ProxyRequest { parts, info, path, user, peer, client } = proxied;
-        // The backend could resolve such a path to one that was not authorized.
+        // Reject `.` and `..`, which the backend could resolve to a path that was not authorized.
         if info.segments().is_none_or(|segments| segments.iter().any(|segment| segment == "." || segment == "..")) {
             return Ok(reply::not_found(false));
         }
@@ -58,7 +58,7 @@ impl Gateway {
         // Each request has a connection of its own until the client has read the response.
         let usage = client.map(|client| self.clients.open(client, user, 1, 0)).transpose()?;
         let protocol = upgrade::requested_protocol(&parts.headers);
-        // Encoded again, so that the server reads what was authorized. Go skips a pair with `;` or a wrong escape.
+        // Re-encode the query, so that the backend reads what was authorized. Go skips pairs with `;` or bad escapes.
         let query = kubelet::query(&info.query.with_repeats());
         let uri = if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") };
         let request = Request::builder().method(&parts.method).uri(uri).body(body);
@@ -70,7 +70,7 @@ impl Gateway {
             Ok(response) => response,
             Err(why) => return Err(Status::unavailable(format!("error trying to reach service: {why}"))),
         };
-        // A client would follow a redirect with its credentials.
+        // Reject redirects, because a client would follow them with its credentials.
         if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
             return Ok(reply::text(502, "the backend attempted to redirect this request, which is not permitted\n"));
         }

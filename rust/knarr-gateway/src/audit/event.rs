@@ -40,7 +40,7 @@ pub(super) fn close(bracket: u8, out: &mut Vec<u8>) {
     out.push(bracket);
 }
 
-/// A member of an object and its comma; nothing for an empty string.
+/// Writes a JSON member and its trailing comma, unless the value is empty.
 fn write_member(name: &str, text: &str, out: &mut Vec<u8>) {
     if !text.is_empty() {
         write_field(name, text, out);
@@ -80,7 +80,7 @@ pub(super) fn write_user(user: Option<&User>, out: &mut Vec<u8>) {
     close(b'}', out);
 }
 
-/// sourceIPs and userAgent. The last address is that of the connection; the client may have invented the others.
+/// Writes sourceIPs and userAgent. The last address is the connection's; the client may have forged the others.
 pub(super) fn write_source(origin: &Origin<'_>, out: &mut Vec<u8>) {
     let Some(headers) = origin.headers else { return };
     if let Some(address) = origin.address {
@@ -105,7 +105,7 @@ pub(super) fn write_source(origin: &Origin<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// Source: apimachinery `pkg/util/net.SourceIPs`.
+/// The addresses in X-Forwarded-For and X-Real-Ip. Source: apimachinery `pkg/util/net.SourceIPs`.
 fn claimed_addresses(headers: &HeaderMap) -> Vec<IpAddr> {
     static FORWARDED_FOR: http::HeaderName = http::HeaderName::from_static("x-forwarded-for");
     static REAL_IP: http::HeaderName = http::HeaderName::from_static("x-real-ip");

@@ -66,7 +66,7 @@ pub(crate) fn spawn_stream(stream: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(with_trail(current(), stream));
 }
 
-/// Runs a request from within the process, and notes its response.
+/// Runs an in-process request, and records its response in the trail.
 pub async fn run_audited(trail: Option<Arc<Trail>>, work: impl Future<Output = Response>) -> Response {
     let response = with_trail(trail.clone(), work).await;
     match (trail, &response) {
@@ -101,8 +101,8 @@ impl Audit {
         Self { policy, queues, authorizer, types, clock, ids: RequestIds::new(), hasher: RandomState::new() }
     }
 
-    /// Components and nodes act for the namespace of their target. A tenant can name any namespace in a forbidden
-    /// request, so its events count for its user.
+    /// Returns whose queue share an event uses: the target's namespace for components and nodes, otherwise the user,
+    /// because a tenant can name any namespace in a forbidden request.
     fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
         let is_system = |user: &User| is_control_plane(user) || user.name.starts_with("system:node:");
         self.hasher.hash_one(match *target {
@@ -111,13 +111,13 @@ impl Audit {
         })
     }
 
-    /// Begins the trail of a request for the machinery that comes from within the process. None: it is not audited.
+    /// Begins the trail of an in-process request. Returns None if it is not audited.
     pub fn begin_call(self: &Arc<Self>, request: &Request, allowed: bool) -> Option<Arc<Trail>> {
         let attributes = Attributes { verb: request.verb.as_str(), target: access::target(request, None) };
         self.begin_internal(&request.user, &attributes, &request.kind.compiled.version, allowed)
     }
 
-    /// Like `begin_call`, for a write that is no [`Request`]: a binding of the scheduler.
+    /// Like `begin_call`, for a write without a [`Request`], such as the scheduler's bindings.
     pub fn begin_internal(
         self: &Arc<Self>,
         user: &User,
@@ -145,7 +145,7 @@ impl Audit {
     }
 }
 
-/// The path that a client would use.
+/// The URL path that a client would use for this target.
 fn path_of(target: &Target<'_>, version: &str) -> String {
     let (group, resource, subresource, namespace, name) = match *target {
         Target::Path(path) => return path.to_owned(),
@@ -164,7 +164,7 @@ fn path_of(target: &Target<'_>, version: &str) -> String {
     path
 }
 
-/// A path without a resource as routes read it, if it is spelled another way. That must not get it past a rule.
+/// Normalizes a non-resource path, so that an unusual spelling cannot bypass a rule. None: it is normal already.
 fn routed_path(info: &RequestInfo<'_>) -> Option<String> {
     let path = info.path;
     let is_odd = info.resource.is_none() && (path.contains('%') || path.starts_with("//") || path.ends_with('/'));
@@ -192,7 +192,7 @@ impl<'a> PendingRequest<'a> {
         Self { audit: audit.map(|audit| (audit, audit.clock.wall())), id, parts, info, address }
     }
 
-    /// user: None if authentication has failed. Returns None if the request is not audited.
+    /// Begins the trail. `user` is None if authentication failed. Returns None if the request is not audited.
     pub fn identified(mut self, user: Option<&User>) -> Option<Arc<Trail>> {
         self.begin(user)
     }

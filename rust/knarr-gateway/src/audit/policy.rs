@@ -53,7 +53,7 @@ struct GroupResources {
     names: Vec<String>,
 }
 
-/// An empty list matches everything.
+/// One rule of the policy. An empty list matches everything.
 #[derive(Debug)]
 struct Rule {
     /// None if the rule has the level None.
@@ -116,8 +116,8 @@ impl Policy {
         self.rule(user, request)?.treatment
     }
 
-    /// For a path that stands for a resource. Rules for the path count if no rule records the resource or
-    /// excludes it by name or namespace.
+    /// Like `settings_for`, for a path that is an alias of a resource. Rules for the path apply only if no rule records
+    /// the resource or excludes it by name or namespace.
     pub(crate) fn settings_for_alias(
         &self,
         user: Option<&User>,

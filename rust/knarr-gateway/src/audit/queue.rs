@@ -1,13 +1,13 @@
 //! The events that wait for one backend, as lines of JSON.
 
 use std::collections::{HashMap, VecDeque};
-// Not parking_lot's: a forked child would inherit its table of waiting threads.
+// Use std's locks: with parking_lot, a forked child would inherit its table of waiting threads.
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// What a backend gets at once, unless one event is larger. Allocators and CPU caches keep blocks of this size.
+/// Maximum size of a batch, unless one event is larger. Blocks of this size suit allocators and CPU caches.
 const BATCH_BYTES: usize = 120 << 10;
-/// One tenant's events may take this many times the space that stays free.
+/// A tenant's queued events may use at most this multiple of the queue's free space.
 const SHARE_FACTOR: usize = 4;
 
 /// Identifies whose share of a queue an event takes.
@@ -30,7 +30,7 @@ pub struct Counts {
 
 #[derive(Default)]
 struct State {
-    /// Only the last one still grows.
+    /// Events are appended only to the last batch.
     batches: VecDeque<Batch>,
     tenant_bytes: HashMap<TenantId, usize, foldhash::fast::RandomState>,
     counts: Counts,

@@ -17,7 +17,7 @@ use crate::gateway::Gateway;
 use crate::wire::reply::Reply;
 
 impl Gateway {
-    /// Audits all requests from now on. Returns None if that has been done before.
+    /// Audits all requests from now on. Returns None if auditing was already started.
     pub fn start_audit(&self, policy: Policy, queues: Vec<Arc<Queue>>) -> Option<Arc<Audit>> {
         let types = self.machinery.types().clone();
         let audit = Arc::new(Audit::new(policy, queues, self.authorizer.clone(), types, self.clock.clone()));
@@ -27,7 +27,7 @@ impl Gateway {
         Some(audit)
     }
 
-    /// If the response is a stream, the request is complete when that ends.
+    /// Records the response in the trail. A streamed request is complete only when its stream ends.
     pub(crate) async fn audit_response(&self, trail: Arc<Trail>, user: &str, response: &mut Reply) {
         let code = response.status().as_u16();
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or("");

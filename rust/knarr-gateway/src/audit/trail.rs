@@ -1,5 +1,5 @@
-//! What is known about one audited request. Its last event is written when the trail is dropped, so there is one
-//! however the request ends.
+//! The audit data of one request. The final event is written when the trail is dropped, so it is written no matter how
+//! the request ends.
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -22,7 +22,7 @@ const DECISION: &str = "authorization.k8s.io/decision";
 const REASON: &str = "authorization.k8s.io/reason";
 /// These annotations contain a part of the object, so they need the level Request.
 const PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
-/// Resources of the core group. Other kinds declare their deprecation.
+/// Deprecated resources of the core group. Other kinds declare their own deprecation.
 const DEPRECATED: [&str; 2] = ["componentstatuses", "endpoints"];
 /// A thread keeps its buffer for events up to this size.
 const LINE_BYTES_KEPT: usize = 64 << 10;
@@ -36,7 +36,7 @@ thread_local! {
 pub(crate) enum Verdict {
     Allow,
     Forbid,
-    /// The handler of the path decides, and responds with 403 or not.
+    /// The path's handler authorizes the request. A 403 response means that it was denied.
     LeftToHandler,
 }
 
@@ -61,15 +61,15 @@ pub struct Trail {
     tenant: TenantId,
     treatment: AuditSettings,
     received: WallTime,
-    /// The text that all its events begin with, and where the stage and the impersonated user go.
+    /// The JSON prefix of all events. The next two fields are offsets into it.
     head: Vec<u8>,
     stage_at: usize,
     impersonated_at: usize,
-    /// A watch, a log or a proxy.
+    /// Whether the request is a watch, a log or a proxy request.
     streams: bool,
     /// Without a user, the only event has the stage ResponseStarted, as in Kubernetes.
     authenticated: bool,
-    /// The response is an object of the API. Those of other paths may contain keys, and are never recorded.
+    /// Whether the response is an API object. Other responses may contain keys, and are never recorded.
     returns_object: bool,
     findings: Mutex<EventDetails>,
 }
@@ -129,7 +129,7 @@ impl Trail {
         event::write_user(Some(user), text);
     }
 
-    /// A later decision replaces an earlier one.
+    /// Records the decision and its reason, replacing any earlier decision.
     pub(crate) fn record_authorization(&self, user: &User, attributes: &Attributes<'_>, verdict: Verdict) {
         let authorizer = &self.audit.authorizer;
         let reason = match verdict {
@@ -143,7 +143,7 @@ impl Trail {
         self.findings.lock().authorization = Some((verdict, reason));
     }
 
-    /// The first value of a key remains.
+    /// Adds an annotation, unless its key is already set.
     pub(crate) fn annotate(&self, key: impl Into<Cow<'static, str>>, value: String) {
         let key = key.into();
         let too_detailed = self.treatment.level == Level::Metadata && key.starts_with(PATCH_PREFIX);
@@ -153,14 +153,14 @@ impl Trail {
         }
     }
 
-    /// Notes whether the API of this kind is deprecated.
+    /// Annotates the event if this kind's API is deprecated.
     pub(crate) fn record_deprecation(&self, kind: &CompiledKind) {
         if !kind.deprecation.is_empty() || (kind.group.is_empty() && DEPRECATED.contains(&kind.plural.as_str())) {
             self.annotate("k8s.io/deprecated", "true".to_owned());
         }
     }
 
-    /// Notes the decoded body. The first one remains, because a request may cause others: an eviction deletes.
+    /// Records the decoded body. Only the first is kept, because a request (an eviction, say) may cause others.
     pub fn record_request(&self, body: RequestBody<'_>) {
         let findings = &mut *self.findings.lock();
         if let (RequestBody::Object { object, .. }, Some(reference)) = (body, &mut findings.object) {
@@ -187,12 +187,12 @@ impl Trail {
         json::to_vec(&object)
     }
 
-    /// Whether [`Trail::responded`] decodes every body, and not only a Status.
+    /// Whether [`Trail::record_response`] decodes every body, and not only a Status.
     pub(crate) fn records_response(&self) -> bool {
         self.treatment.level == Level::RequestResponse && self.returns_object
     }
 
-    /// Notes the response. chunks: its whole body; none for a stream.
+    /// Records the response. `chunks` is its whole body, or empty for a stream.
     pub(crate) fn record_response(&self, code: u16, content_type: &str, chunks: &[Bytes]) {
         let bytes: usize = chunks.iter().map(Bytes::len).sum();
         let is_needed = self.records_response() || code >= 400 || bodies::may_be_status(content_type, chunks);
@@ -214,7 +214,7 @@ impl Trail {
         }
     }
 
-    /// Notes a response that is a Status.
+    /// Records a response that is a Status.
     pub fn record_status(&self, status: &Status) {
         self.record_response(status.code, "application/json", &[status.to_json().into()]);
     }

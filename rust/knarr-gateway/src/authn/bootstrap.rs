@@ -20,7 +20,7 @@ const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 const USER_PREFIX: &str = "system:bootstrap:";
 const GROUP: &str = "system:bootstrappers";
 
-/// The id and the secret of a text in the format of a bootstrap token.
+/// Splits a bootstrap token into id and secret. Returns None if it has another format.
 pub fn split_token(token: &str) -> Option<(&str, &str)> {
     let (id, secret) = token.split_once('.')?;
     let fits =

@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 const PREFIX: &[u8] = b"core/secrets/kube-system/knarr-host-";
-/// The first key behind all that begin with [`PREFIX`].
+/// The exclusive end of the key range of [`PREFIX`].
 const PREFIX_END: &[u8] = b"core/secrets/kube-system/knarr-host.";
 
 /// Whether a CA or a token key is still trusted. Clones share the state.
@@ -94,14 +94,14 @@ impl Revocations {
         Ok(())
     }
 
-    /// Revokes what `host` was given before `valid_from` (seconds since the epoch).
+    /// Revokes the credentials issued to `host` before `valid_from` (seconds since the epoch).
     pub fn set(&self, host: &str, valid_from: i64) {
         if self.valid_from(host).swap(valid_from, Ordering::Relaxed) < valid_from {
             self.notify_listeners();
         }
     }
 
-    /// The holder of a credential that `host` has had since that time.
+    /// Returns the holder of a credential that was issued to `host` at the time `since`.
     pub fn holder(&self, host: &str, since: i64) -> Holder {
         Holder { since, valid_from: self.valid_from(host) }
     }
@@ -120,7 +120,7 @@ impl Revocations {
     }
 }
 
-/// The host of a key, and the time in its Secret; 0 if that is deleted or has none.
+/// Returns a host Secret's host name and `valid-from` time. The time is 0 if it is missing or the Secret is deleted.
 fn entry<'a>(key: &'a [u8], record: Option<&Arc<Record>>) -> Option<(&'a str, i64)> {
     let name = std::str::from_utf8(key.strip_prefix(PREFIX)?).ok()?;
     let time = record.and_then(|record| {

@@ -14,7 +14,7 @@ const JOINED: &str = "knarr.dev/joined";
 pub struct Subject {
     pub user: User,
     pub not_after: i64,
-    /// The host that it was issued to, and since when that has been in the cluster.
+    /// The host that the certificate was issued to, and the time at which it joined.
     pub host: Option<(String, i64)>,
 }
 
@@ -34,7 +34,7 @@ fn host(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> 
 pub fn subject(leaf: &[u8]) -> Option<Subject> {
     let (_, certificate) = X509Certificate::from_der(leaf).ok()?;
     let subject = certificate.subject();
-    // Of several common names, Go uses the last. That is the one that kubectl shows to whoever approves a request.
+    // Use the last common name, like Go. That is the name that kubectl shows to the approver of a request.
     let name = subject.iter_common_name().last()?.as_str().ok()?.to_owned();
     if name.is_empty() {
         return None;

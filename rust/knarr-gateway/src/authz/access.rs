@@ -4,7 +4,7 @@ use knarr_authz::{Attributes, Authorizer, Decision, Target, forbidden_message};
 use knarr_base::User;
 use knarr_machinery::{Request, Resource, Status};
 
-/// Errors: 403 with Kubernetes' message.
+/// Authorizes a request. Errors: 403 with Kubernetes' message.
 pub fn require(authorizer: &Authorizer, user: &User, attributes: &Attributes<'_>) -> Result<(), Status> {
     let Decision::Denied(reason) = authorizer.authorize(user, attributes) else { return Ok(()) };
     let mut why = forbidden_message(user, attributes);

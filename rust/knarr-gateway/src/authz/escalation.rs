@@ -110,7 +110,7 @@ impl EscalationGuard {
     }
 }
 
-/// All verbs on everything.
+/// Rules that allow all verbs on all resources and paths.
 fn everything() -> [Rule; 2] {
     let paths = Rule { verbs: vec!["*".into()], urls: vec!["*".into()], ..Rule::default() };
     [Rule::resources(&["*"], "*", &["*"]), paths]

@@ -9,7 +9,7 @@ use crate::gateway::Gateway;
 use crate::request_info::RequestInfo;
 
 impl Gateway {
-    /// A WebSocket begins with GET, but the verb `get` alone must not open a shell. Errors: 403 without `create`.
+    /// Requires the verb `create` (403 otherwise): a WebSocket begins with GET, but `get` must not open a shell.
     /// Source: Kubernetes 1.37, `pkg/registry/core/pod/rest/authorize.go`.
     pub(crate) async fn authorize_session(&self, user: &User, info: &RequestInfo<'_>) -> Result<(), Status> {
         let attributes = Attributes { verb: "create", ..info.attributes() };

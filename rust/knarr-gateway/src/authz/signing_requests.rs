@@ -30,7 +30,7 @@ pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
             return Err(format!("use of {signer} signer with {group} group is not allowed"));
         }
     }
-    // Signers differ in which of several names they use, so there must be only one.
+    // Require exactly one common name, because signers differ in which of several they use.
     if node_of(user).is_some() && NODE_SIGNERS.contains(&signer) && subject()?.common_names != [user.name.as_str()] {
         return Err(format!("can only create a node CSR with CN={}", user.name));
     }
@@ -75,8 +75,8 @@ impl Subject {
     }
 }
 
-/// Signers also read the string types with two or four bytes per character. Without their zeros, ASCII names are equal
-/// in all types.
+/// Decodes a subject attribute. Signers also accept string types with two or four bytes per character; dropping the
+/// zero bytes makes ASCII names equal in all types.
 fn text(attribute: &AttributeTypeAndValue<'_>) -> String {
     match attribute.as_str() {
         Ok(text) => text.to_owned(),

@@ -18,7 +18,7 @@ use crate::limits::clients::{Usage, host};
 
 /// Anonymous connections that every address may have. Each node keeps one for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
-/// Further anonymous connections of all addresses that may stay open. Each can buffer 128 KiB of headers.
+/// Maximum total of anonymous connections beyond the per-address limit. Each can buffer 128 KiB of headers.
 const SURPLUS_MAX: usize = 4_096;
 /// Younger connections may exceed the limit, so that many nodes that connect at once do not close each other's
 /// handshakes.
@@ -27,7 +27,7 @@ const SURPLUS_GRACE: Duration = Duration::from_secs(10);
 /// the kernel meanwhile.
 const GRACE_PER_CONNECTION: Duration = Duration::from_micros(250);
 const GRACE_MAX: Duration = Duration::from_secs(2);
-/// Connections of users that are checked for an idle one, for each new connection.
+/// Maximum number of authenticated connections to scan for an idle one when a new connection arrives.
 const IDLE_SEARCH_MAX: usize = 256;
 
 /// What a stream holds until it ends.
@@ -49,7 +49,7 @@ enum Rank {
 
 #[derive(Default)]
 struct State {
-    /// By rank and number.
+    /// Indexed by [`Rank`], then by connection number.
     open: [BTreeMap<u64, Arc<Connection>>; 3],
     anonymous: HashMap<IpAddr, u32>,
     count: u64,
@@ -120,10 +120,10 @@ impl Connections {
             if left.is_zero() {
                 self.0.lock().remove(&victim);
                 victim.task.get().inspect(|task| task.abort());
-                // Lets the task close its file.
+                // Yield, so that the aborted task closes its socket.
                 tokio::task::yield_now().await;
             } else {
-                // Others may authenticate or end meanwhile.
+                // Check again soon: other connections may authenticate or close meanwhile.
                 tokio::time::sleep(left.min(Duration::from_millis(5))).await;
             }
         }
@@ -209,7 +209,7 @@ impl Connection {
     }
 }
 
-/// Counts a connection for as long as it lives. It belongs to the socket, which outlives its task after an upgrade.
+/// Keeps a connection counted until dropped. The socket owns the guard, since it outlives its task after an upgrade.
 pub struct ConnectionGuard(pub Arc<Connection>);
 
 impl Drop for ConnectionGuard {

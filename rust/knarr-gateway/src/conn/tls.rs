@@ -179,12 +179,12 @@ pub fn config_with_ca(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(client(verifier)?.with_no_client_auth()))
 }
 
-/// Like [`trusting`], and the CAs are those that `file` has at each connection.
+/// Like [`config_with_ca`], but each new connection uses the current CAs in `file`.
 pub fn config_with_ca_file(ca: &[u8], file: PathBuf) -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(client(verifier(ca, "CA")?.with_ca_file(file))?.with_no_client_auth()))
 }
 
-/// Settings for connections to aggregated API servers. ca: as for [`trusting`]; None accepts any certificate.
+/// Settings for connections to aggregated API servers. ca: as for [`config_with_ca`]; None accepts any certificate.
 pub(crate) fn front_proxy(ca: Option<&[u8]>, ours: Option<Arc<CertifiedKey>>) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = client(match ca {
         None => ServerVerifier::insecure(),

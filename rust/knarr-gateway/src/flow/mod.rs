@@ -34,7 +34,7 @@ const LEVEL_UID: HeaderName = HeaderName::from_static("x-kubernetes-pf-priorityl
 /// The uids of a FlowSchema and its priority level.
 type Uids = (HeaderValue, HeaderValue);
 
-/// Bounds of a server.
+/// The flow control limits of a server.
 #[derive(Clone, Copy, Debug)]
 pub struct FlowLimits {
     /// Maximum number of concurrent requests, which the priority levels share.
@@ -43,9 +43,9 @@ pub struct FlowLimits {
     pub wait: Duration,
     /// Bytes of large responses that clients have not read yet.
     pub unread_bytes: usize,
-    /// Requests of one user in progress. They leave seats for the other users of the priority level.
+    /// Maximum concurrent requests of one user, which leaves seats for other users of the priority level.
     pub requests: u32,
-    /// Bytes of the large bodies of these requests.
+    /// Maximum total bytes of one user's large request bodies.
     pub body_bytes: u32,
     /// Connections of one client.
     pub connections: usize,
@@ -98,7 +98,7 @@ impl Permit {
     }
 }
 
-/// Counts one more request for as long as it lives.
+/// Counts a request as in flight until dropped.
 struct InFlightGuard(Arc<AtomicUsize>);
 
 impl InFlightGuard {
@@ -122,7 +122,6 @@ impl Flow {
         Ok(Self { limits, table, seats, reads: Arc::default(), writes: Arc::default() })
     }
 
-    /// Requests a seat.
     pub fn request_seat(
         self: &Arc<Self>,
         user: &User,
@@ -140,7 +139,7 @@ impl Flow {
         SeatRequest { flow: self.clone(), asked, mutating }
     }
 
-    /// Lines of /metrics.
+    /// Appends the flow control metrics.
     pub fn metrics(&self, out: &mut String) {
         use std::fmt::Write as _;
         crate::metrics::write_header(out, "apiserver_current_inflight_requests", "gauge", "Requests in work.");

@@ -73,7 +73,7 @@ pub struct Table(Vec<Schema>);
 impl Table {
     pub fn classify(&self, user: &User, attributes: &Attributes<'_>) -> Classification<'_> {
         let found = self.0.iter().find(|schema| schema.rules.iter().any(|rule| rule.matches(user, attributes)));
-        // The last one matches everybody, including users without groups.
+        // Fall back to the last schema, which also covers users without groups.
         let schema = found.unwrap_or(&self.0[self.0.len() - 1]);
         let flow = match (schema.flows.as_str(), attributes.target) {
             ("ByUser", _) => share_holder(&user.name).to_owned(),
@@ -92,7 +92,6 @@ fn items<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
-/// Whether a list contains this, or `*`.
 fn contains_or_wildcard(list: &[Str], wanted: &str) -> bool {
     list.iter().any(|each| each == "*" || each == wanted)
 }

@@ -37,7 +37,7 @@ pub enum SeatOutcome {
     Refused,
 }
 
-/// One request in progress. When it ends, the next one gets its seat.
+/// A seat held by a running request. Dropping it passes the seat to the next waiting request.
 pub struct Seat {
     seats: Arc<Seats>,
     level: Option<Arc<str>>,
@@ -53,7 +53,7 @@ impl Drop for Seat {
 
 #[derive(Default)]
 struct LevelState {
-    /// None: no limit.
+    /// The level's nominal seats. None for an exempt level.
     own: Option<usize>,
     most: usize,
     queued: usize,

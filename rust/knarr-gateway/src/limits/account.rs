@@ -12,17 +12,17 @@ use knarr_machinery::Status;
 use crate::flow::FlowLimits;
 use crate::limits::shares::{Pool, Units};
 
-/// Requests that wait until others of the same user have ended.
+/// Maximum number of a user's requests that wait for its running requests to end.
 const QUEUED_MAX: usize = 2_000;
-/// Bytes of the objects that a user is writing. The store writes in order, so others' writes wait for these.
+/// Maximum bytes that one user writes at once. The store writes in order, so they delay other users' writes.
 const WRITE_BYTES_MAX: u32 = 2 << 20;
-/// Smaller writes, such as Lease updates, do not wait for these. The limit of requests in progress bounds them.
+/// Writes up to this size, such as Lease updates, bypass [`WRITE_BYTES_MAX`]. The request limit bounds them.
 const SMALL_WRITE_BYTES: usize = 4 << 10;
 /// After a user's requests have computed for this long on the I/O threads, all other work gets a turn.
 const SLICE_NANOSECONDS: u64 = 1_000_000;
-/// A request that computes for this long was expensive, although it did not look so.
+/// A single poll that takes this long marks the user as slow.
 const SLOW_STEP: Duration = Duration::from_millis(10);
-/// For this time, the user's further requests count as expensive.
+/// How long all requests of a slow user count as expensive.
 const SLOW_SECONDS: u64 = 30;
 
 /// The connections and streams that a client or a user has open.
@@ -42,15 +42,15 @@ impl OpenCounts {
 }
 
 pub struct Account {
-    /// The sums of its clients.
+    /// The totals over all of the user's clients.
     pub open: OpenCounts,
-    /// When its clients' requests so far would have ended at the user's rate.
+    /// Rate limiter state: the time at which the user's requests so far would have ended at the allowed rate.
     pub due: AtomicU64,
     requests: Arc<Pool>,
     queued: AtomicUsize,
     body_bytes: Arc<Pool>,
     write_bytes: Arc<Pool>,
-    /// Nanoseconds since the last pause.
+    /// Nanoseconds of computing since the user's work last yielded.
     computed: AtomicU64,
     pause: tokio::sync::Mutex<()>,
     created: Instant,

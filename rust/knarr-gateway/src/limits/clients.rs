@@ -25,14 +25,14 @@ use crate::limits::shares::{prune_if_full, share_holder};
 use crate::query::Query;
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-/// A watch counts once more for this many bytes of its selectors, which stay in memory.
+/// Each multiple of this selector size counts as another watch, because selectors stay in memory.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
 /// A user gets the limits of this many clients, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
 const CONNECTIONS_PER_NODE: usize = 32;
 /// Enough to follow the logs of all containers.
 const STREAMS_PER_NODE: usize = 200;
-/// A stream to a node or pod has larger buffers than a watch. A user gets this part of a client's streams for them.
+/// A user's limit of proxied streams is the stream limit divided by this, since their buffers are larger.
 const PROXIED_DIVISOR: usize = 10;
 const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
 
@@ -92,8 +92,8 @@ pub fn is_control_plane(user: &User) -> bool {
         || matches!(user.name.as_str(), "system:kube-controller-manager" | "system:kube-scheduler")
 }
 
-/// Every change is compared with the selectors of a watch, so each further term, value or field counts like
-/// another watch.
+/// Returns how many watches this watch counts as. Each further term, value or field adds one, because every change is
+/// compared with the selectors.
 pub fn watch_weight(query: &Query<'_>) -> u32 {
     let selectors = ["labelSelector", "fieldSelector", "changedFields"].map(|name| query.get(name).unwrap_or_default());
     let weight = |text: &str| text.matches(',').count() + text.len() / SELECTOR_BYTES_PER_WATCH;
@@ -113,7 +113,7 @@ impl Clients {
         }
     }
 
-    /// None: the user has no limits.
+    /// Finds or creates the client of a request. Returns None if the user has no limits.
     pub fn find(&self, user: &User, address: IpAddr) -> Option<Arc<Client>> {
         if is_control_plane(user) {
             return None;
@@ -162,7 +162,7 @@ impl Clients {
     /// Counts connections and streams. A stream to a node or pod is both, because the server opens a connection for it.
     /// Errors: 429 if the client or its user has too many.
     pub fn open(&self, client: &Arc<Client>, user: &User, connections: u32, streams: u32) -> Result<Usage, Status> {
-        // Zero for what this call does not add to, so that its limit is not checked.
+        // Returns the new count, or zero if nothing is added, so that this limit is not checked.
         let add = |(count, more): (&AtomicUsize, usize)| {
             if more > 0 { count.fetch_add(more, Ordering::Relaxed) + more } else { 0 }
         };
@@ -191,7 +191,7 @@ impl Clients {
         Ok(usage)
     }
 
-    /// Adds the Nodes' part to the limits of a user.
+    /// Raises a user's limits in proportion to the number of Nodes.
     fn add_node_allowance(&self, [connections, streams, proxied]: [usize; 3]) -> [usize; 3] {
         let count = || self.store.count(KeySpace::Cluster, b"core/nodes/", b"core/nodes0", None).unwrap_or(0) as usize;
         let mut counted = self.nodes.lock();
@@ -201,7 +201,7 @@ impl Clients {
         [connections, streams + nodes * STREAMS_PER_NODE, proxied + nodes * STREAMS_PER_NODE]
     }
 
-    /// Users who may do everything are administrators, too. This is checked only at a limit, because it takes time.
+    /// Returns 429 unless RBAC allows the user everything. The check is slow, so it runs only at a limit.
     fn reject_unless_admin(&self, user: &User, limit: std::fmt::Arguments<'_>) -> Result<(), Status> {
         let target =
             Target::Resource { group: "*", resource: "*", subresource: "", namespace: "", name: "", node_name: None };

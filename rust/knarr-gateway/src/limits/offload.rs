@@ -81,7 +81,7 @@ impl Offload {
         let offload = self.clone();
         Arc::new(move |job| {
             let (offload, user) = (offload.clone(), user.clone());
-            // A watch is not polled while its client does not read, and must not keep a thread reserved meanwhile.
+            // Use a separate task: a watch is not polled while its client stalls, and must not hold a thread then.
             let mut task = JoinSet::new();
             task.spawn(async move { offload.run(&user.name, async { job() }).await });
             Box::pin(async move { task.join_next().await?.ok() })
@@ -125,7 +125,7 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
         Verb::Get => object_bytes > INLINE_BYTES_MAX,
         Verb::List | Verb::Watch => {
             let narrow = info.selected_name().is_some() || info.selected_node().is_some();
-            // Whoever writes the objects decides how many and how large they are, even those of one node.
+            // Only nodes and administrators are trusted: a tenant can make even one node's objects many and large.
             let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
             !(narrow && request.user.groups.iter().any(is_system))
         }
@@ -133,7 +133,7 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
         Verb::Create | Verb::Update | Verb::Patch | Verb::Delete => {
             object_bytes > INLINE_BYTES_MAX
                 || is_expensive_body(&request.content_type, &request.body)
-                // Roles are multiplied out, and schemas and policies are compiled.
+                // Roles are expanded into single permissions, and schemas and policies are compiled.
                 || matches!(
                     kind.group.as_str(),
                     "rbac.authorization.k8s.io" | "apiextensions.k8s.io" | "admissionregistration.k8s.io"

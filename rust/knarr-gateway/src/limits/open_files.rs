@@ -1,4 +1,4 @@
-//! What the process's limit of open files allows.
+//! Derives the connection capacity from the process's limit of open files.
 
 /// Enough for twice the connections of 130,000 nodes on three masters.
 const CONNECTIONS_MAX: usize = 100_000;

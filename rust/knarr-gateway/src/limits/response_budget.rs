@@ -20,7 +20,7 @@ const PIECE_BYTES: usize = 4 << 10;
 /// This many users can use their whole share of the budget at once.
 const SHARES: u32 = 4;
 
-/// The budget of a server.
+/// A server's memory budget for unread responses.
 pub struct ResponseBudget {
     budget: Shares,
     pieces_max: u32,
@@ -49,7 +49,7 @@ impl ResponseBudget {
         }
     }
 
-    /// Like `hold`, for a read. It must not wait in memory, so it is dropped and built again when there is space.
+    /// Like `hold`, for a read. Instead of waiting in memory, the response is dropped and rebuilt when there is space.
     pub async fn hold_read<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
         let reply = build().await;
         let Some(pieces) = self.pieces(&reply) else { return reply };
@@ -69,7 +69,7 @@ impl ResponseBudget {
         }
     }
 
-    /// None for a small response. Even the largest one leaves a share for other users.
+    /// The budget units that a response needs, capped to leave a share for other users. None for a small response.
     fn pieces(&self, reply: &Reply) -> Option<u32> {
         let bytes = reply.body().memory_bytes();
         let pieces = u32::try_from(bytes.div_ceil(PIECE_BYTES)).unwrap_or(u32::MAX);

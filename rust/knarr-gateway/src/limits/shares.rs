@@ -30,7 +30,7 @@ pub fn prune_if_full<K: Eq + Hash, V>(table: &mut HashMap<K, V, impl BuildHasher
     }
 }
 
-/// A number of units, which are granted in the order of the requests.
+/// A pool of units, granted first come, first served.
 pub struct Pool {
     size: u32,
     free: Semaphore,
@@ -85,8 +85,8 @@ impl Pool {
     }
 }
 
-/// Whose share a user's requests take. The ServiceAccounts of a namespace have one together, because whoever can create
-/// them could otherwise take every share. Those of kube-system are the cluster's components.
+/// Returns whose share a user's requests use. The ServiceAccounts of a namespace have a common share, or their creator
+/// could take every share. Those of kube-system are cluster components and have one each.
 pub fn share_holder(user: &str) -> &str {
     const PREFIX: &str = "system:serviceaccount:";
     match user.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
@@ -112,7 +112,7 @@ impl Reservation {
         self.total.count as usize
     }
 
-    /// Tells those who wait that the holder is making progress.
+    /// Tells waiters that the holder is making progress.
     pub fn report_progress(&self) {
         self.share.advance();
         self.total.advance();

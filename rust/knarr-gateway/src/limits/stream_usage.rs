@@ -1,4 +1,4 @@
-//! How long a stream counts for its client.
+//! Counts a stream against its client's limits for as long as it is open.
 
 use crate::conn::connections::StreamGuard;
 use crate::conn::listen::Peer;

@@ -28,7 +28,7 @@ const STATUS: ObjectType = ObjectType { api_version: "v1", older: &[], kind: "St
 const TRIES: usize = 20;
 /// The longest pause after a conflict over a budget.
 const PAUSE_MS_MAX: u64 = 500;
-/// Evictions that the disruption controller has not completed yet.
+/// Maximum number of a budget's evictions that the disruption controller has not confirmed yet.
 const DISRUPTED_MAX: usize = 2000;
 const PATCH: &str = "application/strategic-merge-patch+json";
 
@@ -99,7 +99,7 @@ async fn evict(local: &NamespaceClient<'_>, name: &str, options: Value) -> Resul
         left -= 1;
         let pending = pod.str_at(&["status", "phase"]) == "Pending";
         match local.delete(&pod, options.clone(), pending && !pinned).await {
-            // It may have become ready; then its budget counts.
+            // Retry: the pod may have become ready, and then its budget applies.
             Err(status) if status.code == 409 && !pinned && left > 0 => {}
             done => return done,
         }
@@ -299,7 +299,7 @@ impl NamespaceClient<'_> {
         Err(late)
     }
 
-    /// Writes the reason into the pod's status, and deletes the pod. as_it_is: only if nobody has changed it.
+    /// Adds the DisruptionTarget condition and deletes the pod. With `as_it_is`, fails if the pod has changed.
     async fn delete(&self, pod: &Value, mut options: Value, as_it_is: bool) -> Result<(), Status> {
         let name = pod.str_at(&["metadata", "name"]);
         if as_it_is {

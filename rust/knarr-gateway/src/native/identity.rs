@@ -19,7 +19,7 @@ pub const ROUTES: &[Route] =
 pub const TOKEN_REVIEWS: &str = "/apis/authentication.k8s.io/v1/tokenreviews";
 const TOKEN_REVIEW: ObjectType = ObjectType { api_version: VERSION, older: &[], kind: "TokenReview" };
 
-/// Unlike the other reviews, this one may wait: for the keys of an OIDC provider.
+/// Handles TokenReviews. Unlike the other reviews, they may have to wait for the keys of an OIDC provider.
 pub struct TokenReviews(pub Weak<Gateway>);
 
 impl ColdHandler for TokenReviews {

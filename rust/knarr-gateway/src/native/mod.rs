@@ -39,7 +39,7 @@ pub fn serve(gateway: &Arc<Gateway>) {
     gateway.cold.add("POST", eviction::PATH, Arc::new(eviction::Evictions(Arc::downgrade(gateway))));
 }
 
-/// An object that a client sends or receives.
+/// The apiVersion and kind of an object that a client sends or receives.
 #[derive(Clone, Copy)]
 struct ObjectType {
     api_version: &'static str,
@@ -78,7 +78,6 @@ async fn handle(
     form.encode(gateway, request, &object)
 }
 
-/// The object in a request, after admission.
 async fn decode_and_admit(
     gateway: &Gateway,
     request: &ColdRequest,
@@ -101,7 +100,7 @@ fn reject_table(request: &ColdRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// Errors: 422 for an unknown value, because its sender does not expect the request to take effect.
+/// Parses `dryRun`. An unknown value is a 422, because its sender does not expect the request to take effect.
 fn is_dry_run(request: &ColdRequest) -> Result<bool, Status> {
     let values = || request.query.iter().filter(|(name, _)| name == "dryRun").map(|(_, value)| value.as_str());
     if values().all(|value| value == "All") {
@@ -189,7 +188,7 @@ impl ObjectType {
         Ok(value)
     }
 
-    /// A field of the wrong type must not count as absent: a token would get the API's audience, for example.
+    /// Rejects fields of the wrong type. If they counted as absent, a token could get the API's audience, say.
     fn check_types(&self, gateway: &Gateway, value: &Value) -> Result<(), Status> {
         let (types, (group, version), kind) = (gateway.machinery.types(), self.group_version(), self.kind);
         let id = types.kind(group, version, kind).ok_or_else(|| Status::internal("no such type"))?;
@@ -198,7 +197,7 @@ impl ObjectType {
             .map_err(|why| bad_request(format!("{kind} in version \"{version}\" cannot be handled as a {kind}: {why}")))
     }
 
-    /// The first encoding that the client accepts and that is available.
+    /// Encodes the object in the first supported format that the client accepts.
     fn encode(
         &self,
         gateway: &Gateway,
@@ -237,12 +236,11 @@ fn header<'r>(request: &'r ColdRequest, name: &str) -> &'r str {
     request.headers.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
 }
 
-/// A part of the path that the pattern names.
+/// Returns a path parameter, or an empty string.
 fn param<'r>(request: &'r ColdRequest, name: &str) -> &'r str {
     request.params.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
 }
 
-/// The texts of a list.
 fn texts(list: Option<&Value>) -> Vec<String> {
     list.and_then(Value::as_list).unwrap_or_default().iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }

@@ -18,11 +18,11 @@ use crate::wire::upgrade::{self, Socket};
 /// Bytes read from the kubelet at once.
 const READ_BYTES: usize = 64 << 10;
 
-/// The mapping between streams and channels, for one use of them.
+/// Maps between SPDY streams and WebSocket channels, for exec or for port-forward.
 pub trait Channels {
     /// Forwards the client's data to the kubelet's streams.
     fn feed(&self, session: &mut Session, input: Input);
-    /// The message to the client for a stream's bytes; None if they are kept.
+    /// Encodes a stream's bytes as a message to the client. None if there is nothing to send yet.
     fn encode_output(&self, stream: StreamId, data: &[u8]) -> Option<Output>;
     /// The final message to the client.
     fn last(&self) -> Option<Output> {

@@ -88,8 +88,8 @@ pub async fn answer(
     Ok(reply)
 }
 
-/// Only the kubelet's port gets the server's client certificate. It may be on loopback, because the kubelet has to show
-/// a certificate of the cluster. Any other port is treated like a pod's.
+/// Serves nodes/proxy. Only the kubelet's port gets our client certificate. That port may be on loopback, because the
+/// kubelet must present a certificate of the cluster. Any other port is treated like a pod's.
 pub async fn node(
     gateway: &Gateway,
     target: Target<'_>,
@@ -114,7 +114,7 @@ pub async fn node(
     raw::forward(target, &backend, body, client).await
 }
 
-/// Relative links of a page work only if its path ends with a slash.
+/// Redirects to the path with a trailing slash, which a page's relative links need.
 fn redirect_to_root(path: &str, query: &Query<'_>) -> Reply {
     let mut reply = Reply::new(ReplyBody::Empty);
     *reply.status_mut() = StatusCode::MOVED_PERMANENTLY;
@@ -192,8 +192,8 @@ fn address_of(pod: &Value) -> &str {
     first.map(|address| address.str_at(&["ip"])).unwrap_or_default()
 }
 
-/// Errors: 400 for the address of a machine instead of a pod, because a pod's status could name one of the server's
-/// own.
+/// Rejects loopback, link-local and other special addresses with 400, because a pod's status could point at the server
+/// itself.
 fn validate_address(address: &str, port: u16) -> Result<Address, Status> {
     let allowed = match address.parse().map(|ip: IpAddr| ip.to_canonical()) {
         Ok(IpAddr::V4(ip)) => {

@@ -65,7 +65,7 @@ impl ForwardedPorts {
             };
             // Open the error stream first: a kubelet waits for both, and expects this order.
             if let (Some(error), Some(data)) = (open("error"), open("data")) {
-                // We send nothing on it.
+                // Close our half of the error stream, on which we send nothing.
                 session.finish(error);
                 pairs.push(PortStreams { data, error, port: *port });
             }

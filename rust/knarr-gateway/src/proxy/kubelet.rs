@@ -60,14 +60,14 @@ pub async fn exchange(
 
 async fn begin(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Result<SendRequest<Outgoing>, String> {
     let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    // It ends with the response body or the upgrade, where its errors appear too.
+    // Ignore the result: connection errors also surface in the upgrade or the response body.
     tokio::spawn(async move {
         let _ = connection.with_upgrades().await;
     });
     Ok(sender)
 }
 
-/// A kubelet that cannot be reached.
+/// The error for a kubelet that cannot be reached.
 pub fn unreachable(why: String) -> Status {
     failure(500, format!("error dialing backend: {why}"))
 }

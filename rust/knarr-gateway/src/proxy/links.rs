@@ -38,7 +38,7 @@ const RAW: [&str; 7] = ["script", "style", "textarea", "title", "iframe", "nofra
 /// A tag that is longer than this is passed on unchanged.
 const TAG_BYTES_MAX: usize = 64 << 10;
 
-/// How links of a page must look for the client.
+/// Rewrites the URLs of a proxied page for the client.
 #[derive(Clone, Debug)]
 pub struct Links {
     /// The proxy's path: `/api/v1/namespaces/NS/pods/POD/proxy`.
@@ -76,7 +76,7 @@ impl Links {
 pub struct PageRewriter {
     links: Links,
     pending: BytesMut,
-    /// The end of the current raw text: `</script`, `-->`.
+    /// The delimiter that ends the current raw text: `</script`, `-->`.
     raw_until: Option<Vec<u8>>,
 }
 

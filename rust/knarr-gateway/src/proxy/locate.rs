@@ -10,7 +10,7 @@ const KUBELET_PORT: i64 = 10_250;
 /// Types of node addresses in the order in which they are tried: those that work without DNS first.
 const ADDRESS_TYPES: [&str; 3] = ["InternalIP", "ExternalIP", "Hostname"];
 
-/// The address of a kubelet.
+/// The host and port of a kubelet, pod or other backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
     pub host: String,

@@ -9,7 +9,7 @@ use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// How far the provider's clock may be ahead, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: i64 = 60;
-/// Go's times overflow a little above this, and count as past.
+/// The largest accepted timestamp. Slightly larger ones overflow in Go and count as past.
 const SECONDS_MAX: f64 = 9e18;
 /// Kubernetes reads these claims in any letter case, so another spelling could replace the one that is checked here.
 const CHECKED_CLAIMS: [&str; 6] = ["iss", "sub", "aud", "exp", "iat", "nbf"];
@@ -42,7 +42,7 @@ impl<'a> Jwt<'a> {
         }
     }
 
-    /// Checks all that needs no key. Returns when the token expires.
+    /// Runs all checks that need no key. Returns the token's expiry time.
     pub fn check(&self, audiences: &[String], algorithms: &[String], now: i64) -> Result<i64, String> {
         let algorithm = self.header.str_at(&["alg"]);
         if !algorithms.iter().any(|allowed| allowed == algorithm) {
@@ -80,7 +80,7 @@ impl<'a> Jwt<'a> {
         Ok(expires)
     }
 
-    /// Seconds since the epoch. Some providers send them as a string.
+    /// Reads a time claim as seconds since the epoch. Some providers send it as a string.
     fn time(&self, claim: &str) -> Result<Option<i64>, String> {
         let Some(value) = self.claims.get(claim).filter(|value| !value.is_null()) else { return Ok(None) };
         let number = value.as_f64().or_else(|| json::from_slice(value.as_str()?.as_bytes()).ok()?.as_f64());
@@ -133,7 +133,7 @@ enum PublicKey {
 }
 
 impl Key {
-    /// From a JSON Web Key. None for one that cannot verify tokens here.
+    /// Parses a JSON Web Key. Returns None if it is malformed or of an unsupported type.
     pub fn parse(jwk: &Value) -> Option<Self> {
         let bytes = |field: &str| BASE64.decode(jwk.get(field)?.as_str()?.trim_end_matches('=')).ok();
         // Some providers send a leading zero, which ring rejects.

@@ -24,7 +24,7 @@ use crate::proxy::locate::Address;
 /// A key that the provider has withdrawn works for at most this long.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// The least time between two fetches. Anybody can cause one, with a token that names an unknown key.
+/// The minimum time between fetches. Anybody can trigger a fetch with a token that names an unknown key.
 const FETCH_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The timeout for the discovery document and the keys together.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -92,7 +92,7 @@ impl KeySet {
     /// Checks the signature. If no key fits, the provider may have a new one, so this waits for another fetch.
     pub async fn verify(&self, jwt: &Jwt<'_>) -> Result<(), String> {
         let mut fetched = self.shared.fetched.subscribe();
-        // A fetch that has begun already may be older than the token's key.
+        // Fetches that have already begun may miss the token's key, so only a later fetch can reject it.
         let stale = self.shared.started.load(Ordering::SeqCst);
         let _permit = match self.has_key_for(jwt) {
             true => return Ok(()),
@@ -147,7 +147,7 @@ impl Shared {
 }
 
 impl Source {
-    /// discovery: the URL of the discovery document; empty for the usual one.
+    /// `discovery` is the URL of the discovery document, or empty for the issuer's well-known URL.
     pub fn new(issuer: &str, discovery: &str, tls: Arc<ClientConfig>) -> Self {
         let discovery = match discovery {
             "" => format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer)),

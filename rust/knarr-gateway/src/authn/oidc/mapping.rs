@@ -11,7 +11,7 @@ use knarr_value::{Map, Value, value};
 use super::items;
 use super::jwt::strings;
 
-/// Kubernetes' limit for one evaluation.
+/// Kubernetes' CEL cost limit for one evaluation.
 const COST_MAX: u64 = 1_000_000;
 const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
 const AUTHENTICATED: &str = "system:authenticated";
@@ -76,7 +76,7 @@ impl Cel {
         Ok(rules)
     }
 
-    /// convert: None if the result has the wrong type; `expected` names the right one.
+    /// Evaluates the expression. `convert` returns None for a result that is not of the `expected` type.
     fn evaluate<T>(&self, input: &Value, expected: &str, convert: impl Fn(&Val<'_>) -> Option<T>) -> Result<T, String> {
         let input = to_cel_input(input, self.source.contains("__"));
         let outcome = self.expression.evaluate(vec![Val::dynamic(&input)], COST_MAX);
@@ -104,7 +104,7 @@ fn text(value: &Val<'_>) -> Option<String> {
     if let Val::Str(text) = value { Some((**text).to_owned()) } else { None }
 }
 
-/// All numbers are doubles. escaped: the key `a.b` can also be selected as `a__dot__b`.
+/// Converts all numbers to doubles. With `escaped`, the key `a.b` can also be selected as `a__dot__b`.
 fn to_cel_input(value: &Value, escaped: bool) -> Value {
     match value {
         Value::Int(number) => Value::Float(*number as f64),
@@ -164,7 +164,7 @@ impl AttributeSource {
                     let found = strings(claim).ok_or_else(|| format!("claim {name:?} is not a list of strings"))?;
                     Ok(found.iter().map(|one| format!("{prefix}{one}")).collect())
                 }
-                // A user without its groups might pass a rule that rejects one of them.
+                // Reject distributed claims: without its groups, a user might pass a rule that denies a group.
                 None if claims.path(&["_claim_names", name]).is_some() => {
                     Err(format!("claim {name:?} is distributed, which is not supported"))
                 }
@@ -199,7 +199,7 @@ impl Mapping {
         })
     }
 
-    /// Errors: why the token is rejected.
+    /// Maps the claims to a user and applies the validation rules. Errors: why the token is rejected.
     pub fn user(&self, claims: &Value) -> Result<User, String> {
         let mut user = self.map_claims(claims)?;
         for (name, required) in &self.required {

@@ -31,7 +31,7 @@ const CACHE_SECONDS: i64 = 10;
 /// Number of remembered tokens.
 const CACHE_MAX: usize = 4096;
 
-/// A compiled AuthenticationConfiguration. Rules that need no compiler are checked by whoever reads the file.
+/// A compiled AuthenticationConfiguration. The caller validates everything that needs no CEL compiler.
 pub struct Configuration {
     issuers: Vec<(Source, Vec<String>, Mapping)>,
     anonymous: Option<Anonymous>,
@@ -75,11 +75,11 @@ struct Provider {
     keys: KeySet,
     audiences: Vec<String>,
     mapping: Mapping,
-    /// The second in which a rejection was last logged. Anybody can send tokens.
+    /// The second in which a rejection was last logged. This limits the log rate, since anybody can send tokens.
     logged: AtomicI64,
 }
 
-/// By the token's hash: its user, and the last second in which that may be used.
+/// Maps a token's hash to its user and the last second in which the entry is valid.
 type Cache = HashMap<[u8; 32], (Arc<User>, i64)>;
 
 #[derive(Default)]
@@ -120,7 +120,7 @@ impl Login {
         self.settings.load().providers.iter().map(|provider| provider.keys.status()).collect()
     }
 
-    /// None: the configuration does not say.
+    /// Whether anonymous requests may use this path. None if the configuration has no `anonymous` section.
     pub(crate) fn allows_anonymous(&self, path: &str) -> Option<bool> {
         self.settings.load().anonymous.as_ref().map(|anonymous| match anonymous {
             Anonymous::Everywhere => true,
