@@ -56,7 +56,7 @@ def run(
     from .main import serve
 
     connection = load_kubeconfig(config.kubeconfig)
-    # Volumes are read by users of all kinds; private files get an explicit mode.
+    # Containers read volumes as any user. Private files get an explicit mode.
     os.umask(0o022)
     uvloop.run(serve(config, connection, on_ready, companions))
 
@@ -132,7 +132,7 @@ def node_id(data_dir: str, node_name: str) -> str:
 def node_config(
     data_dir: str, node_name: str, cri: str, docker: str | None = None, cni_bin_dir: str | None = None
 ) -> AgentConfig:
-    """The information that is needed to remove a node, or to find its images. docker: None for other runtimes."""
+    """Build the minimal config for removing a node or finding its images. docker: None for other runtimes."""
     folder = Path(data_dir)
     return AgentConfig(
         kubeconfig=folder / "agent.conf",

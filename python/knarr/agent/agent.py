@@ -54,7 +54,7 @@ class Agent:
         parts.api.start(node.health)
         await parts.pods.read_runtime()
         if parts.containerd is not None:
-            supervise("containerd", parts.containerd.supervise)  # The runtime's status decides about Ready.
+            supervise("containerd", parts.containerd.supervise)  # Not critical: Ready follows the CRI status.
         if parts.logs.is_enabled:
             supervise("log-store", parts.logs.run)
             supervise("log-shipping", parts.logs.ship)
@@ -108,11 +108,11 @@ class Agent:
             await shutdown.stop_containers(parts.runtime, instance_id(self.config))
 
     def _supervise(self, name: str, run: Callable[[], Awaitable[object]], critical: bool = False) -> None:
-        """The node is NotReady while a critical task fails."""
+        """Run a task and restart it on failure. The node is NotReady while a critical task fails."""
         self.parts.tasks.supervise(name, run, critical=critical, health=self.parts.node.health)
 
     async def _wait_for(self, what: str, wait: Awaitable[object]) -> None:
-        """Wait for as long as the masters are down. A long wait shows in the log and, if possible, in the Node."""
+        """Wait without a timeout, since the masters may be down. Log a long wait and report it in the Node."""
         waiting, health = asyncio.ensure_future(wait), self.parts.node.health
         try:
             while not (await asyncio.wait((waiting,), timeout=SLOW_SECONDS))[0]:

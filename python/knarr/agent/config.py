@@ -60,7 +60,7 @@ class AgentConfig:
     dns_address: str = ""  # the Service address at which this node answers DNS queries
     api_address: str = ""  # the address of the Service `kubernetes`
     cluster_ports: tuple[int, ...] = ()  # TCP ports of this host that no Service or pod may take
-    cluster_servers: tuple[tuple[str, int], ...] = ()  # the same for other hosts; the host "" means all
+    cluster_servers: tuple[tuple[str, int], ...] = ()  # reserved ports of other hosts; the host "" means all
     logs: LogSettings | None = None  # None turns off the log store.
     own_logs: Mapping[str, Path] = field(default_factory=dict)  # log files of knarr's processes, by name
     volumes_path: Path | None = None  # an existing directory for new `local-path` volumes
@@ -78,7 +78,7 @@ class AgentConfig:
 
     @property
     def cni_dir(self) -> Path:
-        """It holds the CNI configuration in net.d, and the allocated addresses in ipam."""
+        """The directory with the CNI configuration (net.d) and the allocated addresses (ipam)."""
         return self.data_dir / "agent" / "cni"
 
     @property

@@ -30,7 +30,7 @@ class Credentials:
             self._workers[uid].objects_changed()
 
     async def tokens_written(self, key_id: str) -> None:
-        """Return when all running pods have tokens of this key in their volumes. Raises AgentError after a while."""
+        """Wait until all running pods have tokens signed by this key. Raises AgentError on timeout."""
         end = asyncio.get_running_loop().time() + WRITE_SECONDS_MAX
         while behind := [
             worker.pod["metadata"] for worker in self._workers.values() if self._has_stale_token(worker, key_id)

@@ -17,7 +17,7 @@ class NodeRecorder(Recorder):
         self._node = node_name
 
     def pod(self, pod: Mapping[str, Any], kind: str, reason: str, message: str, container: str = "") -> None:
-        """kind: Normal or Warning. container: the name of the container that it is about."""
+        """Record an Event about a pod or one of its containers. kind: Normal or Warning."""
         metadata, spec = pod["metadata"], pod["spec"]
         involved = {
             "kind": "Pod",

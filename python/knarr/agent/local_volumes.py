@@ -32,7 +32,7 @@ DISK_ID = ".knarr-disk"
 
 
 class VolumeUnavailable(OSError):
-    """The message has the cause and its cures. `knarr why` recognizes it by "; to fix: "."""
+    """A local volume cannot be used. The message has the cause and the fix; `knarr why` looks for "; to fix: "."""
 
     def __init__(self, name: str, cause: str, cure: str) -> None:
         super().__init__(f'local volume "{name}": {cause}; to fix: {cure}')
@@ -60,7 +60,7 @@ class Record:
 
 
 class LocalVolumes:
-    """New volumes are created in `directory`. `on_change` is called from any thread when `names` changes."""
+    """A node's volumes. New ones go into `directory`. `on_change` is called from any thread when `names` changes."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class LocalVolumes:
         return sorted(file.stem for file in self.records.glob("*.json"))
 
     def record(self, name: str) -> Record | None:
-        """A damaged record still shows that the volume was created."""
+        """Read a volume's record, or None. A damaged file gives an empty record, since the volume did exist."""
         try:
             saved = json.loads(self._record_file(name).read_bytes())
             return Record(**{each.name: str(saved.get(each.name, "")) for each in fields(Record)})
@@ -107,7 +107,7 @@ class LocalVolumes:
         return path.name != ".." and path.parent in (self.default, self.default.resolve(), self.directory.resolve())
 
     def scan(self) -> None:
-        """At a start: record the volumes that an earlier release has created, and those that were moved. Unknown
+        """At startup, record the volumes that an earlier release has created, and those that were moved. Unknown
         entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
         with self._lock:
             if self.directory != self.default and not self._is_disk_absent():
@@ -133,7 +133,7 @@ class LocalVolumes:
                 return path
             try:
                 self._save(path, details)
-            except OSError as error:  # a full disk must not keep a pod from the data that it has
+            except OSError as error:  # A full disk must not keep a pod from its existing data.
                 log.warning("could not record a volume", extra={"volume": name, "error": error})
             return path
 
@@ -228,7 +228,7 @@ class LocalVolumes:
 
 
 def _disk_id(directory: Path) -> str:
-    """The id of a directory for volumes. It gets one if it has none."""
+    """Return the disk id of a volumes directory, creating the id if it is missing."""
     if not (found := _read(directory / DISK_ID)):
         found = os.urandom(8).hex()
         write_atomic(directory / DISK_ID, found.encode())

@@ -60,7 +60,7 @@ async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: 
 
 
 async def _release_memory_regularly() -> None:
-    """gRPC and the threads that read files leave megabytes behind after each burst of work."""
+    """Return freed memory to the system. gRPC and the file threads leave megabytes behind after each burst."""
     while True:
         await asyncio.sleep(RELEASE_SECONDS)
         release_memory()

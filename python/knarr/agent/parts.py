@@ -205,7 +205,7 @@ async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncE
     closing(tasks.close)  # The tasks must end before the parts that they use.
     closing((api := NodeApi(config, handlers, Access(client, name))).close)
     credentials = Credentials(api, shared.tokens, table.workers)
-    # Pods that are missing from the first list are removed, so it must not come from a master that is behind.
+    # List consistently: pods missing from the first list are removed, so a stale list would kill pods.
     sink, selector = VersionSink(pods.on_change), f"spec.nodeName={name}"
     pod_watch = Informer(watch_client, PODS, sink, field_selector=selector, consistent=True, paced=True)
     return Parts(
@@ -253,7 +253,7 @@ def _prepare_host(config: AgentConfig, registries: Registries) -> None:
 
 
 async def _start_containerd(config: AgentConfig, stack: AsyncExitStack) -> Containerd | None:
-    """Returns None if the node uses another runtime."""
+    """Start knarr's own containerd. Returns None if the node uses another runtime."""
     if config.runtime in ("hollow", "docker") or config.cri_endpoint:
         return None
     try:
@@ -288,7 +288,7 @@ async def _connect_runtime(
 
 @dataclass
 class _FactsCache:
-    """Each pod needs the facts several times, and reading them takes many system calls."""
+    """Caches NodeFacts, which each pod needs several times and which take many system calls to read."""
 
     config: AgentConfig
     node: NodeStatus

@@ -74,7 +74,7 @@ class Containerd:
         return f"unix://{self.socket}"
 
     async def start(self) -> None:
-        """Adopt the running one, or start one and wait until its CRI responds. Raises AgentError."""
+        """Adopt or start containerd, and wait until its CRI responds. Raises AgentError."""
         self._process = self.running()
         if self._systemd_cgroup is None:  # The agent asks for the driver only at its start, so it must not change.
             await asyncio.to_thread(self._prepare)
@@ -92,7 +92,7 @@ class Containerd:
             raise
 
     async def supervise(self) -> None:
-        """Restart it whenever it ends; returns after `stop`."""
+        """Restart containerd whenever it exits. Returns after `stop`."""
         # Not critical: a quick restart harms no pod, and the node is not Ready while its runtime stays down.
         await supervise("containerd", self._run, critical=False)
 
@@ -119,8 +119,8 @@ class Containerd:
             path.unlink(missing_ok=True)
 
     def end_shims(self) -> None:
-        """Kill shims of this containerd that it does not know, because it ended while it was starting them, or its data
-        was deleted. Blocks."""
+        """Kill this containerd's leftover shims. Shims are left over if containerd exited while starting them, or
+        if its data was deleted. Blocks."""
         for shim, sandbox in self._shims():
             shim.signal(signal.SIGKILL)
             self.remove_shim_socket(sandbox)
@@ -150,7 +150,7 @@ class Containerd:
             write_atomic(record, boot_id().encode())
 
     def _clear_state(self) -> None:
-        """Remove what containerd and runc expect a reboot to remove: it names processes that no longer exist."""
+        """Remove the state directories of containerd and runc, whose process ids are stale after a reboot."""
         for directory in (self.dir / "state", self.dir / "runc"):
             if directory.exists():
                 shutil.rmtree(directory)
@@ -187,7 +187,7 @@ class Containerd:
                 stdout=output,
                 stderr=output,
                 cwd="/",
-                # It would report its own start and stop to systemd as those of knarr's unit.
+                # Drop NOTIFY_SOCKET, or systemd would take containerd's notifications for knarr's.
                 env={name: value for name, value in os.environ.items() if name != "NOTIFY_SOCKET"},
                 start_new_session=True,
                 # The root folder of a container is created with this umask. With a stricter one, only root could enter
@@ -297,8 +297,8 @@ def has_capability(number: int) -> bool:
 
 
 def snapshotter(folder: Path) -> str:
-    """overlayfs, unless the directory itself is on an overlayfs (a data directory inside a container); then plain
-    copies."""
+    """Return "overlayfs", or "native" if the directory is itself on overlayfs, as inside a container.
+    The native snapshotter copies each layer."""
     best = ("", "")
     target = str(folder.resolve())
     for line in Path("/proc/self/mounts").read_text().splitlines():

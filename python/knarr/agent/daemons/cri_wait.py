@@ -18,7 +18,7 @@ STALL_SECONDS = 180.0
 
 async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
     """Wait until the runtime responds. Raises AgentError with the last error. If its process is known, the wait ends
-    when that exits, and is extended while it is busy."""
+    when the process exits, and is extended while the process is busy."""
     runtime, began = CriRuntime(endpoint), time.monotonic()
     deadline = Deadline(STALL_SECONDS, processes=lambda: [process])
     try:

@@ -23,12 +23,12 @@ from .containerd import CAP_SYS_RESOURCE, has_capability, pause_archive
 START_SECONDS = 30.0
 """How long an Engine may take to open its socket."""
 BOOT_SECONDS = 300.0
-"""The timeout when the agent starts, which at boot may be long before the Engine does."""
+"""How long a starting agent waits for the Engine, which can start much later at boot."""
 POLL_SECONDS = 0.2
 
 
 def runtime_of(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
-    """The runtime, without asking whether the Engine is there. Raises AgentError if the CNI plugins are missing."""
+    """Create the runtime client without contacting the Engine. Raises AgentError if CNI plugins are missing."""
     folder = config.data_dir / "agent" / "docker"
     plugins = Plugins(cni_bin_dir(config.cni_bin_dirs), config.cni_dir / "net.d", config.cni_dir / "results")
     return DockerRuntime(
@@ -47,7 +47,7 @@ def oom_score_min() -> int:
 
 
 async def start(config: AgentConfig, registries: Registries | None = None) -> DockerRuntime:
-    """Wait for the Engine, and give it the image of sandboxes. Raises AgentError."""
+    """Wait for the Engine, and load the sandbox image if it is missing. Raises AgentError."""
     runtime = runtime_of(config, registries)
     try:
         await wait_for_engine(config.docker_endpoint, BOOT_SECONDS)
@@ -89,7 +89,7 @@ async def _remove_orphaned_containers(instance: str) -> None:
 async def wait_for_engine(endpoint: str, seconds: float = START_SECONDS) -> None:
     """Wait until the Engine responds. Raises AgentError, also if it is too old.
 
-    seconds: how long to retry. An Engine that is starting accepts the request, and has the time of any call for it.
+    seconds: how long to retry. A request that a starting Engine has accepted gets the normal call timeout.
     """
     engine = Engine(endpoint)
     until = asyncio.get_running_loop().time() + seconds

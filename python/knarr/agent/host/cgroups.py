@@ -114,10 +114,10 @@ class Cgroups:
         return (self.root / controller).is_dir()
 
     def container_settings(self) -> dict[str, str]:
-        """What every container gets on v2: an OOM kill ends all of its processes, and it does not swap."""
+        """Return the cgroup v2 settings of all containers: an OOM kill ends all processes, and swap is off."""
         if not self.unified or not self.has("memory"):
             return {}
-        # The runtime fails on a file that the kernel lacks. The root group never has these.
+        # Omit files that the kernel lacks, or the runtime fails. Look in child groups: the root never has them.
         settings = {"memory.oom.group": "1", "memory.swap.max": "0"}
         return {name: value for name, value in settings.items() if any(self.root.glob(f"*/{name}"))}
 
@@ -182,7 +182,7 @@ class Cgroups:
             return
         with metrics.CGROUPS.time("destroy"):
             if kill and path.endswith(slices.SUFFIX):
-                for group in groups:  # otherwise systemd gives them another grace period
+                for group in groups:  # Kill first, or systemd adds another grace period.
                     _kill(group)
                 slices.stop(Path(path).name)
             for group in groups:
@@ -200,7 +200,7 @@ class Cgroups:
         """The group of the container POD/ID. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
         parent, _, container_id = path.rpartition("/")
         found = self._directory("memory", parent).glob(f"*{container_id}*")
-        # CRI-O's monitor has the same id after a longer prefix.
+        # Take the shortest name: CRI-O's monitor has the same id with a longer prefix.
         return f"{parent}/{min((group.name for group in found), key=len, default=container_id)}"
 
     def working_set(self, path: str) -> int:
@@ -250,7 +250,7 @@ class Cgroups:
         return [pid for group, _, _ in os.walk(self._directory("memory", path)) for pid in _read_pids(Path(group))]
 
     def limit_processes(self, path: str, limit: int) -> None:
-        """Does nothing if the group or the controller does not exist."""
+        """Set the group's pids.max. Does nothing if the group or the controller does not exist."""
         _write(self._directory("pids", path) / "pids.max", str(limit))
 
     def interfaces(self, path: str) -> list[Interface]:
@@ -264,7 +264,7 @@ class Cgroups:
 
 
 def interfaces(text: str) -> list[Interface]:
-    """The counters of /proc/net/dev, without loopback. A pod may name its links, also with control characters."""
+    """Parse /proc/net/dev, skipping loopback. Link names come from the pod and may contain control characters."""
     found = []
     for line in text.rstrip("\n").split("\n")[2:]:
         name, _, rest = line.partition(":")

@@ -19,7 +19,7 @@ CONFLIST = "10-knarr.conflist"
 
 
 def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> dict[str, object]:
-    """A network with this node's ranges and the name of its bridge. The plugins mark their rules with this name, so
+    """Build the CNI configuration, named after the bridge. The plugins mark their rules with this name, so
     that they differ from the rules of another bridge's pods. hairpin: a pod can reach itself through its Service.
     forceAddress: the bridge follows when the node gets another range. mtu: that of the pods' links, or 0 for the
     kernel's default."""
@@ -56,7 +56,7 @@ def write(conf_dir: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Pat
 
 
 def ranges(conf_dir: Path) -> tuple[str, ...]:
-    """The ranges that an earlier run wrote there; empty if there is no such file, or a power cut has damaged it."""
+    """Read the pod CIDRs from the CNI configuration; empty if the file is missing or damaged by a power cut."""
     try:
         plugins = json.loads((conf_dir / CONFLIST).read_bytes())["plugins"]
     except (FileNotFoundError, ValueError):
@@ -77,7 +77,7 @@ def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESU
             # Keep the plugin's last address, so that new pods do not get addresses that the API still shows.
             if not path.name.startswith(("last_reserved_ip", "lock")):
                 path.unlink()
-        # libcni does not sync its records, and older versions cannot delete a network whose record is empty.
+        # Remove empty records: libcni does not fsync them, and older versions then cannot delete the network.
         for path in (*results.glob(f"{network}-*"), *results.glob("cni-loopback-*")):
             with suppress(FileNotFoundError):
                 if not path.stat().st_size:

@@ -14,7 +14,7 @@ _SECTOR_BYTES: Final = 512
 
 
 class DiskIo(NamedTuple):
-    """number: MAJOR:MINOR of the device."""
+    """The I/O counters of a block device. number: its MAJOR:MINOR."""
 
     number: str
     reads: int
@@ -24,7 +24,7 @@ class DiskIo(NamedTuple):
 
 
 def of_machine(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
-    """The devices that have been used, by their path in /dev."""
+    """Read the I/O counters of all devices that have been used, by their path in /dev."""
     found = {}
     for major, minor, name, *counts in _lines(diskstats):
         reads, _, sectors_read, _, writes, _, sectors_written = map(int, counts[:7])
@@ -35,7 +35,7 @@ def of_machine(diskstats: Path = DISKSTATS) -> dict[str, DiskIo]:
 
 
 def of_cgroup(directory: Path, unified: bool) -> tuple[DiskIo, ...]:
-    """The devices for which the kernel has counted something."""
+    """Read a cgroup's I/O counters for each device."""
     if unified:
         lines = _lines(directory / "io.stat")
         devices = {number: dict(pair.split("=") for pair in pairs if "=" in pair) for number, *pairs in lines}

@@ -68,10 +68,10 @@ def root(config: AgentConfig) -> Path:
 
 
 def make(config: AgentConfig) -> None:
-    """Create the folders that are free. Repeating it is harmless."""
+    """Create and mount the host paths that no other program uses. Idempotent."""
     if is_owner(config):
         return
-    # Our own DaemonSets may have left their sockets there before a reboot.
+    # Ignore the socket directories: our own DaemonSets may have left files there before a reboot.
     kubelet = [path for path in KUBELET.glob("*") if path.name not in SOCKETS]
     if not all(map(is_free, (*kubelet, LINKS))) or OWNER_FILE.exists():
         log.warning(
@@ -97,7 +97,7 @@ def make(config: AgentConfig) -> None:
 
 
 def _make_shared(place: Path) -> None:
-    """CSI drivers mount volumes from inside their containers. Only systemd makes all mounts shared."""
+    """Make the mount shared, so that CSI drivers can mount from their containers. Only systemd does so by default."""
     if mounts.is_shared(place):
         return
     if not mounts.is_mounted(place):

@@ -21,7 +21,7 @@ _OCTAL = re.compile(r"\\([0-7]{3})")
 
 
 def mount(source: str, target: str, kind: str = "", flags: int = 0, data: str = "") -> None:
-    """Raises OSError."""
+    """Call mount(2). Raises OSError."""
     arguments = (os.fsencode(source), os.fsencode(target), kind.encode() or None, flags, data.encode() or None)
     if _libc.mount(arguments[0], arguments[1], arguments[2], ctypes.c_ulong(flags), arguments[4]) != 0:
         number = ctypes.get_errno()
@@ -63,7 +63,7 @@ def is_shared(path: Path) -> bool:
 
 
 def has_selinux_labels(path: Path) -> bool:
-    """Whether the file system at the path can store them. Raises OSError."""
+    """Whether the file system at the path can store SELinux labels. Raises OSError."""
     number = mount_id(path)
     return any(row[0] == number and "seclabel" in row[-1].split(",") for row in mount_table())
 
@@ -77,7 +77,7 @@ def is_mount_point(path: Path) -> bool:
 
 
 def is_mounted(path: Path) -> bool:
-    """Unlike `Path.is_mount`, this sees bind mounts and does not touch a file system whose server may be gone."""
+    """Look the path up in the mount table. Unlike `Path.is_mount`, this sees bind mounts and cannot hang on NFS."""
     return str(path.parent.resolve() / path.name) in mount_points(path.parent)
 
 
@@ -85,7 +85,7 @@ def mount_points(below: Path) -> list[str]:
     """The mount points at or below a folder, deepest first."""
     prefix = str(below.resolve())
     found = []
-    # Pods choose some of these names. They may have any bytes; the kernel escapes only its own separators.
+    # Read bytes: pods choose some of these names, and the kernel escapes only its own separators.
     for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]:
         point = _OCTAL.sub(lambda m: chr(int(m.group(1), 8)), os.fsdecode(line.split(b" ")[4]))
         if point == prefix or point.startswith(prefix.rstrip("/") + "/"):
@@ -101,6 +101,6 @@ def unmount_below(folder: Path) -> None:
             return
         for point in points:
             unmount(point)
-    # After this, removing the tree cannot reach files of others through a mount.
+    # Fail if a mount remains: removing the tree would delete the files behind it.
     if points := mount_points(folder):
         raise OSError(f"still mounted: {', '.join(points)}")

@@ -62,7 +62,7 @@ class PidShares:
             raise OSError("the namespace has used up its share of this node's process ids")
 
     def rebalance(self, namespaces: Mapping[str, str]) -> None:
-        """Blocks. Unchanged limits are written too, because systemd resets them when it reloads."""
+        """Recompute and write all limits, even unchanged ones, because a systemd reload resets them. Blocks."""
         self._limits = divide(self.total(), namespaces, {path: self.cgroups.processes(path) for path in namespaces})
         for path, limit in self._limits.items():
             self._write(path, limit)

@@ -19,7 +19,7 @@ def require_root() -> None:
 
 
 def require_program(name: str, install_command: str) -> str:
-    """Returns its path."""
+    """Return the program's path."""
     path = shutil.which(name)
     if path is None:
         raise AgentError(f"{name} is not installed", install_command)
@@ -27,7 +27,7 @@ def require_program(name: str, install_command: str) -> str:
 
 
 def require_cri(endpoint: str) -> str:
-    """Returns the path of its socket."""
+    """Return the path of the runtime's socket."""
     path = endpoint.removeprefix("unix://")
     if not Path(path).is_socket():
         hint = "start it, or omit --cri to use a containerd that knarr starts"

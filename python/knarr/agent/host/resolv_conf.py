@@ -12,8 +12,8 @@ RESOLVED_STUBS = {"127.0.0.53", "127.0.0.54"}
 
 
 def read_resolv_conf(path: Path) -> str:
-    """The file's text, "" if it is missing. Pods cannot reach systemd-resolved's stub, so if the host's own file names
-    only that, they get the servers behind it, as with kubeadm."""
+    """Return the file's text, or "" if it is missing. If the host's file lists only systemd-resolved's stub, which
+    pods cannot reach, return the file with the upstream servers instead, as kubeadm does."""
     text = _read(path)
     servers = set(parse_resolv_conf(text)[0])
     if path == HOST and servers and servers <= RESOLVED_STUBS:

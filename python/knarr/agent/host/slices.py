@@ -21,7 +21,7 @@ SUFFIX = ".slice"
 SYSTEMD_DIR = Path("/run/systemd")
 SYSTEMCTL_SECONDS = 120.0
 DROP_IN = b"[Unit]\nDefaultDependencies=no\n"
-"""By default systemd stops a slice and its containers as soon as a shutdown begins, before their preStop hooks."""
+"""Keeps systemd from stopping the slice as soon as a shutdown begins, before its containers' preStop hooks run."""
 _writing = threading.Lock()
 
 
@@ -45,7 +45,7 @@ def properties(limits: Limits, pids: int | None) -> list[str]:
 def start(unit: str, limits: Limits, pids: int | None) -> None:
     """Start the slice with its parents, and set its limits. Raises OSError."""
     top = unit.removesuffix(SUFFIX).partition("-")[0]
-    for name in (top, f"{top}-"):  # the second applies to all slices inside the first
+    for name in (top, f"{top}-"):  # The drop-in for "NAME-" applies to all slices inside NAME.
         file = SYSTEMD_DIR / "system" / f"{name}{SUFFIX}.d" / "knarr.conf"
         with _writing:
             if not file.exists():

@@ -163,7 +163,7 @@ class ImagePuller:
         return image.id if image is not None else used, image
 
     async def _pull_shared(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
-        """Start a pull, or wait for the same one. It is cancelled when the last pod stops waiting."""
+        """Start a pull, or join an identical one. The pull is cancelled when the last pod stops waiting."""
         key = (TENANT.get(), reference, tuple((login["username"], login["password"]) for login in logins))
         if (pull := self._pulls.get(key)) is None:
             pull = self._pulls[key] = _Pull(asyncio.create_task(self._pull_with_logins(reference, logins, sandbox)))
@@ -177,7 +177,7 @@ class ImagePuller:
                 pull.task.cancel()
 
     async def _pull_with_logins(self, reference: str, logins: Sequence[dict[str, str]], sandbox: SandboxSpec) -> str:
-        """Raises the error of the last login."""
+        """Try each login until the pull succeeds. Raises the error of the last login."""
         async with self._slots.hold():
             for login in logins[:-1]:
                 with suppress(RuntimeCallError):

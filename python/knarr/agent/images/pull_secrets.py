@@ -54,7 +54,7 @@ def _repository_of(image: str) -> str:
 
 
 def _file_of(secret: Mapping[str, Any] | None) -> tuple[str, str] | None:
-    """The name and the encoded content of a Secret's file of logins."""
+    """Return the key and the base64 content of a Secret's Docker config."""
     data = (secret or {}).get("data") or {}
     return next(((name, data[name] or "") for name in (".dockerconfigjson", ".dockercfg") if name in data), None)
 
@@ -86,14 +86,14 @@ def _decode(text: str) -> str:
 
 
 def _key_of(server: str) -> str:
-    """`https://HOST/v2/team` is `HOST/team`."""
+    """Normalize a registry URL: `https://HOST/v2/team` becomes `HOST/team`."""
     host, _, path = re.sub(r"^https?://", "", server).partition("/")
     path = re.sub(r"^v[12](/|$)" if host == DOCKER_HUB_INDEX else r"^v[12]/", "", path)
     return f"{DOCKER_HUB if host == DOCKER_HUB_INDEX else host}/{path}"
 
 
 def _matches(key: str, repository: str) -> bool:
-    """The ports are equal, each label of the host matches its pattern, and the key's path is a prefix."""
+    """Whether the ports are equal, each host label matches its pattern, and the key's path is a prefix."""
     patterns, key_port, prefix = _split(key)
     labels, port, path = _split(repository)
     if key_port != port or len(patterns) != len(labels) or not f"{path}/".startswith(prefix):
@@ -102,7 +102,7 @@ def _matches(key: str, repository: str) -> bool:
 
 
 def _label_matches(label: str, pattern: str) -> bool:
-    """Each pattern is compiled and cached, so one that is longer than a DNS label matches nothing."""
+    """Match a DNS label against a glob. Overlong globs are not compiled, because fnmatch would cache them."""
     return label == pattern or (len(pattern) <= LABEL_LENGTH_MAX and fnmatchcase(label, pattern))
 
 

@@ -62,7 +62,7 @@ def read(path: Path) -> dict[str, Registry]:
     if not path.exists():
         return {}
     hint = "docs/images.md describes it"
-    doubts: list[FileError] = []  # released versions accept these, so they must not stop a node
+    doubts: list[FileError] = []  # only warnings, because released versions accept these mistakes
     try:
         found = _registries(path.read_bytes(), lambda line, problem: doubts.append(FileError(line, problem)))
     except OSError as error:
@@ -132,7 +132,7 @@ def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
         own = known.get(url.netloc, Registry())
         if own.ca:
             lines.append(f"  ca = {json.dumps(own.ca)}")
-        # containerd sends the login of a pull to every host, so a mirror's own must not be that login.
+        # Pass the mirror's login as a header, because containerd sends a pull's login to every host.
         if own.username and mirror != server:
             login = base64.b64encode(f"{own.username}:{own.password}".encode()).decode()
             lines += [f"  [host.{host}.header]", f'    Authorization = "Basic {login}"']
@@ -140,7 +140,7 @@ def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
 
 
 def _api_roots(mirror: str) -> list[str]:
-    """Where containerd asks a mirror. Its path is a prefix of the repository (Harbor), or else the place where a
+    """Return a mirror's possible API URLs. Its path is either a repository prefix (Harbor) or the path where a
     reverse proxy serves the whole registry."""
     url, prefix = urlsplit(mirror), _repository_prefix(mirror)
     origin = f"{url.scheme}://{url.netloc}"

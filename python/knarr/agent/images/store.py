@@ -30,13 +30,13 @@ NAMESPACE = "k8s.io"
 CHUNK_BYTES = 1 << 20
 ARCHIVE_SECONDS, ARCHIVE_BYTES_PER_SECOND_MIN = 300.0, 200_000
 EXPORT_STALL_SECONDS = 3600.0
-"""Docker assembles a whole archive before it sends the first byte."""
+"""The timeout is long, because Docker assembles a whole archive before it sends the first byte."""
 Progress = Callable[[int], None]
 """Called with the number of bytes sent so far."""
 
 
 class ImageStore(Protocol):
-    """Every call raises AgentError."""
+    """A runtime's image storage. Every method may raise AgentError."""
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
         """Load all images of an archive. Returns their digests by name. If it fails, nothing of them remains."""
@@ -55,11 +55,11 @@ class ImageStore(Protocol):
         ...
 
     async def remove(self, name: str) -> None:
-        """Containers that use the image keep running."""
+        """Remove an image. Containers that use it keep running."""
         ...
 
     def export(self, name: str) -> AsyncIterator[bytes]:
-        """An image as an archive, in pieces."""
+        """Stream an image as an archive."""
         ...
 
     async def close(self) -> None: ...
@@ -80,7 +80,7 @@ class ContainerdStore:
             return {image.name: image.digest for image in images}
 
     async def _cri_snapshotter(self) -> str:
-        """Read the snapshotter from the name of the CRI's image directory. If that fails, the CRI unpacks again."""
+        """Read the snapshotter from the CRI's image directory name. A wrong fallback only costs a second unpacking."""
         filesystem = await self._runtime.image_filesystem()
         found = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
         return found[1] if found else "overlayfs"
@@ -119,8 +119,8 @@ class DockerStore:
         self._engine = engine
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        """Docker does not check for which processor an image is, so the archive is read first. Docker gets only what
-        was found in it."""
+        """Parse the archive and send Docker only the images found in it, because Docker itself does not check
+        their architecture."""
         async with _runtime_call("Docker", await _load_seconds(archive)):
             with await asyncio.to_thread(read, archive) as found:
                 await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(found, progress))

@@ -48,7 +48,7 @@ CHECK_SECONDS = 30.0
 STALL_SECONDS = 120.0
 """How long a download that has begun may deliver nothing."""
 EXPANSION_MAX, DOWNLOAD_BYTES_EXTRA = 20, 64 << 20
-"""By how much a download may exceed the size in the list. That is the size of the loaded file, which may have been
+"""The factor and margin by which a download may exceed the listed size. The originally loaded file may have been
 compressed, while Docker exports layers uncompressed."""
 
 
@@ -106,8 +106,8 @@ def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
     """The name under which an archive holds this image: its own, or one of `aliases`. Raises ArchiveError if the
     archive holds anything else.
 
-    If the list has the digest of the configuration, nothing vouches for the manifest, in which a runtime might find
-    another image. The file is then written again with a new one.
+    If the list has only the config digest, the manifest is unverified and could point a runtime to another image.
+    The archive is then rewritten with a new manifest.
     """
     with read(path, decompress=False) as archive:
         for image in archive.images:
@@ -179,8 +179,8 @@ class LoadedImages:
                     continue
 
     async def _detect_removals(self) -> None:
-        """Fetch an image again after a command such as `docker image prune` has removed it. One that was replaced is
-        left alone: `knarr image` does that just before it changes the list."""
+        """Fetch an image again after a command such as `docker image prune` has removed it. A replaced image is
+        left alone, because `knarr image` replaces it just before it updates the list."""
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             desired = {name for name, entry in self._entries.items() if entry.is_for(self._node)}
@@ -212,7 +212,7 @@ class LoadedImages:
                 self._report_failure(entry, error.message)
             return False
         removed_all = await self._remove(known.keys() - wanted.keys(), present, known)
-        # What the node reports is protected from garbage collection, so report it before the transfers.
+        # Report the present images before the transfers, which protects them from garbage collection.
         here = {name: each.reference for name, each in wanted.items() if await self._is_current(each, present, known)}
         for name in here:
             known[name] = (wanted[name].digest, await self._store.image_id(name))
@@ -235,7 +235,7 @@ class LoadedImages:
         return removed_all and not lacking
 
     async def _remove(self, names: Collection[str], present: Collection[str], known: LocalImages) -> bool:
-        """Returns False if one of the images has to stay for now. Docker keeps those that a container uses."""
+        """Remove the images. Returns False if any remains; Docker keeps images that a container uses."""
         for name in names:
             if short_id(name) in self._keys:  # its entry is damaged, not removed
                 continue
@@ -250,7 +250,7 @@ class LoadedImages:
 
     async def _record(self, known: LocalImages, here: Mapping[str, str]) -> None:
         await self._report(dict(here))
-        if known != LocalImages.read(self._known):  # with a full disk, the transfers must still run and report it
+        if known != LocalImages.read(self._known):  # Write only changes, so that a full disk does not stop transfers.
             await asyncio.to_thread(write_atomic, self._known, json.dumps(known).encode())
 
     def _report_failure(self, entry: Entry, error: str) -> None:
@@ -259,15 +259,15 @@ class LoadedImages:
             self._transfers.failed(entry.name, error)
 
     async def _is_current(self, entry: Entry, present: Mapping[str, str], known: LocalImages) -> bool:
-        """Whether the image with this name is the right one. Docker knows only one of an image's two digests, so
-        the one in the list is remembered with Docker's."""
+        """Whether the local image matches the entry. Docker knows only one of an image's two digests, so `known`
+        pairs the listed digest with Docker's id."""
         if entry.name not in present or present[entry.name] == entry.digest:
             return entry.name in present
         found = await self._store.image_id(entry.name)
         return found == entry.digest or known.get(entry.name) == (entry.digest, found)
 
     async def _obtain(self, entry: Entry, aliases: Sequence[str], here: Collection[str]) -> None:
-        """aliases: all names with this digest in the list. Nodes are asked by digest, and may send any of them."""
+        """Fetch the image, or tag a local copy. aliases: all listed names with its digest; a peer may send any."""
         source = next((name for name in aliases if name in here), "") or await self._copy_from_peer(entry, aliases)
         if source != entry.name:
             await self._store.tag(source, entry.name)
@@ -298,7 +298,7 @@ class LoadedImages:
         raise AgentError("; ".join(sorted(errors)) or "no other node has the image")
 
     async def _download(self, peer: str, entry: Entry, path: Path) -> None:
-        """Raises TimeoutError if the peer stops sending, and ArchiveError if it sends too much."""
+        """Download an image. Raises TimeoutError if the peer stalls, and ArchiveError if it sends too much."""
         self._transfers.step = f"downloading from {peer}"
         loop = asyncio.get_running_loop()
         bytes_max = EXPANSION_MAX * entry.size + DOWNLOAD_BYTES_EXTRA
@@ -345,7 +345,7 @@ async def sync_images(companion: Companion, reader: Client) -> None:
         return [url for node in nodes if node["metadata"]["name"] != config.node_name and (url := url_of(node))]
 
     async def fetch(peer: str, digest: str) -> AsyncIterator[bytes]:
-        connection = load_kubeconfig(config.kubeconfig)  # its certificate is renewed from time to time
+        connection = load_kubeconfig(config.kubeconfig)  # Reload it, because the certificate gets renewed.
         async with HttpClient(replace(connection, servers=(peer,), server_name="", proxy="")) as client:
             async for piece in client.stream(f"/images/{digest}", accept="application/x-tar"):
                 yield piece

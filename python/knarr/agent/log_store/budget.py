@@ -8,13 +8,13 @@ from ..node.pressure import Observation, threshold_value
 
 _SIGNALS = ("nodefs.available", "imagefs.available")
 MARGIN_BYTES_MAX = 1 << 30
-"""The store keeps this far from the eviction thresholds, or 2 % of a small disk: others write between two checks."""
+"""The margin to the eviction thresholds (at most 2 % of the disk), for other programs' writes between two checks."""
 FLOOR_BYTES_MAX = 16 << 20
 """The store keeps this much, or 0.1 % of a small disk, even under pressure: the latest lines may explain it."""
 
 
 def budget(max_bytes: int, used_bytes: int, disk: Observation, thresholds: Mapping[str, str]) -> int:
-    """used_bytes: by the store now. thresholds: those of eviction."""
+    """Return the store's size limit in bytes. used_bytes: its current size. thresholds: the eviction thresholds."""
     threshold = max(
         (threshold_value(thresholds[each], disk.capacity) for each in _SIGNALS if each in thresholds), default=0
     )

@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS = 5.0
 """How often the free space and the collector's health are checked."""
 THREADS = 4
-"""Tracking and draining each have this many. They take turns at the store's lock, so together they use one core."""
+"""The size of the tracking pool and of the draining pool. All threads share the store's lock, so they use one core."""
 
 
 @dataclass
@@ -51,11 +51,11 @@ class _Log:
 class _Pod:
     sources: PodSources = field(default_factory=PodSources)
     logs: dict[tuple[str, str], _Log] = field(default_factory=dict)
-    """By the container's name and the file's."""
+    """Keyed by container name and file name."""
 
 
 class LogCollector:
-    """A store that fails never stops a pod. Without a store, the methods only remove files."""
+    """Feeds container logs to the store. Store failures never stop a pod; without a store, this only removes files."""
 
     def __init__(self, config: AgentConfig) -> None:
         self._config = config
@@ -66,10 +66,10 @@ class LogCollector:
         self.problem = "it is starting"
         """Why there is no store, although it is enabled."""
         self._queue = NamespaceThreads(THREADS, "log-store")
-        # Reading a log to its end can take long, and no container's start should wait for that.
+        # Draining has its own pool, so that reading a long log does not delay container starts.
         self._draining = NamespaceThreads(THREADS, "log-drain")
         self._pods: dict[str, _Pod] = {}
-        """By the names of their directories."""
+        """Keyed by the name of the pod's log directory."""
         self._shippers: list[Shipper] = []
 
     async def open(self) -> None:
@@ -164,7 +164,7 @@ class LogCollector:
             self._track(pod, container.name, container.attempt, container.state is not ContainerState.EXITED)
         tracked = self._pods.get(log_dir_name(pod))
         if tracked is not None and not any(each.running for each in tracked.logs.values()):
-            tracked.sources = PodSources()  # it holds the whole pod, and finished pods can be many
+            tracked.sources = PodSources()  # Free the cached pod object; there can be many finished pods.
 
     def _track(self, pod: Mapping[str, Any], name: str, attempt: int, running: bool) -> Future[None] | None:
         if not self.is_enabled or not self._config.real:
@@ -175,13 +175,13 @@ class LogCollector:
             known = tracked.logs[key] = _Log(self._path(pod, name, attempt), source, running)
         elif (known.source.labels, known.running) == (source.labels, running):
             return None
-        else:  # the spec may have a new image by now
+        else:  # Keep this run's image: the spec may have changed since.
             known.source, known.running = replace(source, image=known.source.image), running
         self._submit_tracking(known)
         return known.tracking
 
     def _submit_tracking(self, entry: _Log) -> None:
-        """At most one call waits for each log, however fast its pod changes."""
+        """Queue a call of `track`, unless one is already queued for this log."""
         store, last = self.store, entry.tracking
         if store is not None and (last is None or last.running() or last.done()):
             entry.tracking = self._submit(
@@ -189,7 +189,7 @@ class LogCollector:
             )
 
     def _namespace(self, path: Path) -> str:
-        """path: a pod's directory, or a log in it."""
+        """Return the namespace of a pod's log directory, or of a log file in it."""
         return (path if path.parent == self._logs_dir else path.parent.parent).name.partition("_")[0]
 
     def _path(self, pod: Mapping[str, Any], name: str, attempt: int) -> Path:

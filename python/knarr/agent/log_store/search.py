@@ -23,9 +23,9 @@ SEARCHES_MAX = 128
 """Searches that read stored lines at a time, each with some 8 MiB. One user has fewer, even at several masters."""
 FOLLOWERS_MAX = 256
 NAMESPACE_SEARCHES_MAX = 64
-"""It includes followers. The limit is by namespace, because a node does not know which user searches."""
+"""The limit of searches and followers per namespace. It is not per user, because a node does not know the user."""
 THREADS = 2
-"""The searches in one namespace share one of them. Those in all namespaces or in knarr's own logs have one more."""
+"""The search threads. Each namespace uses at most one; searches of all namespaces or knarr's logs get one more."""
 NAMESPACE_CORES = 0.2
 FOLLOW_SECONDS = 0.25
 KEEP_ALIVE_SECONDS = 1.0
@@ -44,7 +44,7 @@ class LogSearches:
         self._open: Counter[str] = Counter()
 
     def search(self, query: LogQuery) -> AsyncIterator[bytes]:
-        """Raises TooManySearches."""
+        """Stream the records that match the query. Raises TooManySearches."""
         if self._open.total() >= SEARCHES_MAX + FOLLOWERS_MAX:
             raise TooManySearches("this node has too many log searches")
         if self._open[query.namespace] >= NAMESPACE_SEARCHES_MAX:
@@ -70,7 +70,7 @@ class LogSearches:
         return json.dumps({"notice": notice}, separators=(",", ":")).encode() + b"\n"
 
     def _steps(self, store: LogStore, query: LogQuery) -> Iterator[tuple[bytes, bool]]:
-        """Records, and whether the search waits for new lines. Each step blocks for a short time."""
+        """Yield encoded records, and whether the search now waits for new lines. Each step blocks briefly."""
         # The problem is not quoted, because it can name a pod of another namespace.
         if store.stats()["problem"]:
             message = "new lines may be missing, because its log store fails; see knarr status"

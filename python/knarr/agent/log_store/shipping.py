@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 POLL_SECONDS = 1.0
 RETRY_SECONDS = (1.0, 30.0)
 SAVE_SECONDS = 5.0
-"""After a crash, what was acknowledged within this time is sent again."""
+"""How often the position is saved. After a crash, the lines acknowledged since then are sent again."""
 REJECTION_SHOWN_SECONDS = 60.0
 DEFAULT_TAG: Final = "kubernetes"
 _SPLITS_MAX: Final = 256
@@ -50,7 +50,7 @@ _STREAM_FIELDS: Final = (
 
 
 def create_shippers(store: LogStore, settings: LogSettings, directory: Path) -> list[Shipper]:
-    """directory: where the positions are saved."""
+    """Create a shipper for each receiver. They save their positions in `directory`."""
     return [Shipper(store, *receiver, directory) for receiver in _receivers(settings)]
 
 
@@ -65,12 +65,12 @@ def _receivers(settings: LogSettings) -> Iterator[tuple[LogEndpoint, str, Transp
 
 
 def _store_query() -> dict[str, str]:
-    """A followed search finds new lines by `knarr.sent`."""
+    """Return the query parameters for VictoriaLogs. A search in follow mode finds new lines by `knarr.sent`."""
     return {"_stream_fields": _STREAM_FIELDS, "extra_fields": f"knarr.sent={time.time_ns() // 1000}"}
 
 
 class Shipper:
-    """Supervise `run` as a task that is not critical, so that a failing receiver is shown and the node stays Ready."""
+    """Sends lines to one receiver. Supervise `run` as non-critical, so that the node stays Ready if it fails."""
 
     def __init__(
         self, store: LogStore, endpoint: LogEndpoint, encoding: str, transport: Transport, directory: Path
@@ -110,7 +110,7 @@ class Shipper:
                     self._failures += 1
                     export.rewind()
                     await self._transport.close()
-                    # The nodes of a cluster should not all return at the same moment.
+                    # Add jitter, so that the nodes do not all retry at once.
                     failure, pause = str(error), backoff.next() * random.uniform(0.5, 1.0)
                     if isinstance(error, DeliveryError):
                         pause += error.retry_after_seconds
@@ -119,12 +119,12 @@ class Shipper:
                         saving = asyncio.ensure_future(asyncio.to_thread(self._save, export))
                         await asyncio.shield(saving)
                         unsaved, save_at = False, time.monotonic() + SAVE_SECONDS
-                    except OSError as error:  # on a full disk, shipping matters most
+                    except OSError as error:  # Keep shipping when the disk is full.
                         failure = failure or f"its position cannot be saved: {error.strerror}"
                 self._report(failure)
                 await asyncio.sleep(pause)
         finally:
-            if saving is not None:  # its thread must not overwrite a later position
+            if saving is not None:  # Wait for the running save, so that it cannot overwrite a later position.
                 await asyncio.gather(saving, return_exceptions=True)
             if unsaved:
                 with suppress(OSError):
@@ -146,7 +146,7 @@ class Shipper:
         write_atomic(self._path, export.saved_positions(), 0o600)
 
     async def _ship_batch(self, export: LogExport) -> bool:
-        """Returns whether more lines are waiting. Raises DeliveryError, CredentialsError."""
+        """Send one batch, and return whether more lines are waiting. Raises DeliveryError, CredentialsError."""
         lines, lost, more = await asyncio.to_thread(export.read)
         if lines:
             self._splits_left = _SPLITS_MAX
@@ -159,12 +159,12 @@ class Shipper:
         return more
 
     async def _deliver(self, export: LogExport, start: int, stop: int) -> int:
-        """Returns how many of these lines the receiver will never take."""
+        """Send a range of lines, bisecting it if it is rejected. Returns the number of rejected lines."""
         try:
             rejected, reason = min(await self._send(export, start, stop), stop - start), "it reported a partial success"
         except RejectedError as error:
             if self._splits_left == _SPLITS_MAX:
-                # If it rejects even a batch without lines, it is set up wrongly, and nothing is dropped.
+                # A receiver that rejects even an empty batch is misconfigured: raise instead of dropping lines.
                 await self._send(export, 0, 0)
             ends = [0, *accumulate(export.namespace_lines())]
             if len(ends) > 2 and stop - start == ends[-1]:
@@ -179,7 +179,7 @@ class Shipper:
         return rejected
 
     async def _deliver_by_namespace(self, export: LogExport, ends: list[int]) -> int:
-        """Bad lines of one namespace must not cost another namespace its lines."""
+        """Send each namespace's lines separately, so that its bad lines cannot get another namespace's dropped."""
         rejected = 0
         for start, stop in pairwise(ends):
             self._splits_left = _SPLITS_MAX
@@ -191,7 +191,7 @@ class Shipper:
         return await self._transport.send(await asyncio.to_thread(export.encode, start, stop, batch_id), batch_id)
 
     def _report(self, failure: str) -> None:
-        """Only changes are logged, because the agent's log is shipped too."""
+        """Report the receiver's health. Only changes are logged, because the agent's log is shipped too."""
         rejection, shown_until = self._rejection
         failure = failure or (rejection if time.monotonic() < shown_until else "")
         if failure:

@@ -1,4 +1,4 @@
-"""Delivers one encoded batch to a receiver, and waits until that has acknowledged it."""
+"""Delivers one encoded batch to a receiver, and waits for the acknowledgement."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ TIMEOUT_SECONDS = 30.0
 FORWARD_PORT: Final = 24224
 _RESPONSE_BYTES_MAX: Final = 4096
 _OTLP_RESPONSE_BYTES_MAX: Final = 1 << 20
-"""A partial success has a message of any length, and cannot be decoded without its end."""
+"""The limit is high, because a partial success has a message of any length and must be decoded whole."""
 _BAD_CONTENT: Final = (400, 413, 422)
 _RETRY_AFTER_SECONDS_MAX: Final = 300.0
 
@@ -37,7 +37,7 @@ class DeliveryError(Exception):
 
 
 class RejectedError(DeliveryError):
-    """The receiver blames the batch's content."""
+    """The receiver rejected the batch because of its content."""
 
 
 class Transport(Protocol):
@@ -61,7 +61,7 @@ class OtlpTransport:
         self._session = self._session or open_session(self._endpoint, TIMEOUT_SECONDS)
         headers = {"content-type": "application/x-protobuf", "content-encoding": "gzip"}
         try:
-            # After a redirect, the request would be a GET without the batch.
+            # Do not follow redirects, which would turn the request into a GET without the batch.
             async with self._session.post(
                 self._url, params=self._query(), data=io.BytesIO(body), headers=headers, allow_redirects=False
             ) as response:
@@ -125,12 +125,12 @@ class ForwardTransport:
 
 
 async def _read_acknowledgement(reader: asyncio.StreamReader, batch_id: str) -> None:
-    """It is the MessagePack map {"ack": ID}. Receivers encode the two strings in several ways."""
+    """Wait for the MessagePack map {"ack": ID}. Only the ID is compared, because receivers' encodings vary."""
     response = b""
     while not response.endswith(batch_id.encode()):
         more = await reader.read(_RESPONSE_BYTES_MAX)
         response += more
-        if b"HELO" in response[:8]:  # later, it could be a part of the ID
+        if b"HELO" in response[:8]:  # Check only the start, because the ID could contain "HELO".
             raise DeliveryError("it asks for a shared key, which knarr does not support; use a client certificate")
         if not more:
             raise DeliveryError("it closed the connection without an acknowledgement")

@@ -1,4 +1,4 @@
-"""What is stored with the lines of a container. Pure."""
+"""The metadata that is stored with a container's log lines. Pure."""
 
 from __future__ import annotations
 
@@ -62,9 +62,9 @@ class PodSources:
 
 
 def owners(metadata: Mapping[str, Any]) -> tuple[str, ...]:
-    """Kind/name of a pod's controller, and of that one's Deployment or CronJob.
+    """Return Kind/name of a pod's controller, and of the Deployment or CronJob that owns the controller.
 
-    A node may read neither, so they follow from the names that their controllers give: a ReplicaSet's ends with the
+    A node may not read these objects, so the owner is derived from the name: a ReplicaSet's name ends with the
     hash of the template, a Job's with its scheduled time in minutes since 1970.
     """
     owner = next((each for each in metadata.get("ownerReferences") or () if each.get("controller")), None)

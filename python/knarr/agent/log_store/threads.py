@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class NamespaceThreads(FairThreads):
-    """Each namespace has at most one thread, so its calls keep their order."""
+    """A thread pool that runs one call at a time for each namespace, in order."""
 
     def __init__(self, size: int, name: str) -> None:
         super().__init__(size, 1, name)

@@ -36,7 +36,7 @@ class DiskAccounting:
         self._image_bytes: Counter[str] = Counter()
 
     def record_users(self, workers: Iterable[PodWorker]) -> None:
-        """An image counts for the namespaces that have used it until it is removed, which can be after their pods."""
+        """Record which namespaces use each image. They are charged until the image is removed, even without pods."""
         for worker in workers:
             for container in worker.containers.values():
                 self._image_users[container.image_ref].add(worker.namespace)
@@ -101,14 +101,14 @@ class DiskAccounting:
 
 
 async def _scan_for(namespace: str, scan: Callable[[], T]) -> T:
-    """Use a thread of this namespace. The caller must be a task of its own, because its tenant changes."""
+    """Run a scan in one of the namespace's threads. This sets TENANT, so call it from a separate task."""
     TENANT.set(namespace)
     return await in_disk_thread(scan, SCAN_THREADS)
 
 
 def _deleted_file_sizes(pids: Iterable[int], disk: Path) -> list[int]:
     """Measure the deleted files on this disk that the processes still have open or mapped."""
-    # A writable layer has a device number of its own, but reports the size of the file system below it.
+    # Identify the disk by its size, because a writable layer has its own device number.
     disk_blocks = os.statvfs(disk).f_blocks
     sizes = {}
     for directory in (f"/proc/{pid}/{name}" for pid in pids for name in ("fd", "map_files")):

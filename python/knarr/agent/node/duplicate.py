@@ -30,7 +30,7 @@ def foreign_address(node: Mapping[str, Any], own: str) -> str:
 
 
 async def is_renewed(renew_time: Callable[[], Awaitable[str]], seconds: float) -> bool:
-    """Whether a Lease's renewTime changes within these seconds. No clock has to be right for this."""
+    """Whether a Lease's renewTime changes within `seconds`. This does not depend on synchronized clocks."""
     first = await renew_time()
     for _ in range(int(seconds / POLL_SECONDS) if first else 0):
         await asyncio.sleep(POLL_SECONDS)

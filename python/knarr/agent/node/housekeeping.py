@@ -109,7 +109,7 @@ class Housekeeper:
             await self._run_scans({"node": partial(self._reclaim, on_disk[0], seen, running, stats)})
 
     async def _run_scans(self, jobs: Mapping[str, Callable[[], Coroutine[Any, Any, bool | None]]]) -> bool:
-        """Start the jobs that are not still running, and wait a while. Returns whether one has returned True."""
+        """Start the jobs that are not running, and wait up to SCAN_WAIT_SECONDS. Returns whether any returned True."""
         started = {name: self._tasks.spawn(job(), name) for name, job in jobs.items() if name not in self._scans}
         self._scans |= started
         if started:
@@ -117,7 +117,7 @@ class Housekeeper:
         return True in [self._scans.pop(name).result() for name, task in list(self._scans.items()) if task.done()]
 
     async def _enforce_limits(self, worker: PodWorker, stats: Mapping[str, ContainerStats]) -> bool:
-        """Returns whether the pod was evicted."""
+        """Evict the pod if it exceeds its ephemeral-storage limits. Returns whether it was evicted."""
         if why := pressure.exceeded_limit(await self._disk.pod_usage(worker, stats)):
             worker.evict(*why)
         return why is not None and not pressure.is_critical(worker.pod)
@@ -134,7 +134,7 @@ class Housekeeper:
             facts, limits = self._facts(), unreserved(machine, self._config)
             root = root_path(facts.instance, facts.cgroup_driver)
             pool = limits["pid"]
-            # A fixed threshold may be meant for the whole machine, and a small pool would always be below it.
+            # Skip a small pool: it would always be below a fixed threshold that is meant for the whole machine.
             if pressure.threshold_value(self._thresholds.get(pressure.PIDS, "0"), pool) < pool // 2:
                 pids = Observation(min(pids.available, max(pool - self._cgroups.processes(root), 0)), pool)
             if limits["memory"] < machine.memory:

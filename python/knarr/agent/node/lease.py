@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 
 LEASE_NAMESPACE = "kube-node-lease"
 HOLDER_ADDRESS = "knarr.dev/address"
-"""The annotation of a Lease with the address of the host that has the name."""
+"""The Lease annotation with the address of the host that owns the node name."""
 LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
 STALL_SECONDS = 50.0
 """The node controller's grace period."""
@@ -37,7 +37,7 @@ FAILURES_MAX = 10
 
 
 class Heartbeat:
-    """`node_uid` returns "" while there is no Node. It is called in the heartbeat's thread."""
+    """Renews the node's Lease. `node_uid` is called in the heartbeat's thread; it returns "" if there is no Node."""
 
     def __init__(self, config: AgentConfig, node_uid: Callable[[], str]) -> None:
         self._config, self._node_uid = config, node_uid
@@ -49,7 +49,7 @@ class Heartbeat:
     @asynccontextmanager
     async def exclusively(self) -> AsyncIterator[None]:
         """Block all other renewals."""
-        while True:  # blocking would stop the caller's event loop
+        while True:  # Poll, because a blocking acquire would stall the event loop.
             if self._renewing.acquire(blocking=False):
                 break
             await asyncio.sleep(0.1)
@@ -59,7 +59,7 @@ class Heartbeat:
             self._renewing.release()
 
     async def run(self, connection: Connection) -> None:
-        """Runs in the agent's event loop, and notes its progress."""
+        """Start the renewal thread, and keep recording that the agent's event loop is alive."""
         self._progress_at = time.monotonic()
         loop = asyncio.new_event_loop()
         renewals = loop.create_task(self._keep_renewing(connection))

@@ -26,7 +26,7 @@ from .teardown import remove_folders
 log = logging.getLogger(__name__)
 
 UNPLUG_SECONDS_MAX = 5.0
-"""The kernel destroys a namespace and its links in the background."""
+"""How long to wait for the pods' links to vanish. The kernel destroys namespaces in the background."""
 
 
 def remove_lost_node(config: AgentConfig, node: str) -> None:

@@ -17,7 +17,7 @@ from ..pods.worker import PodWorker
 
 
 class Networking:
-    """`client` must have the credentials of the service proxy."""
+    """Runs the node's network for the agent. `client` must have the credentials of the service proxy."""
 
     def __init__(
         self,
@@ -57,14 +57,14 @@ class Networking:
 
     @property
     def cluster_cidr(self) -> str:
-        """The ranges of all pods, with those that were added."""
+        """The cluster's pod CIDRs, including those added later."""
         return self._network.cluster_cidr
 
     def _pods(self) -> list[LocalPod]:
         return [LocalPod(w.pod, s.id, s.ips) for w in self._workers.values() for s in w.connected_sandboxes()]
 
     def _host_ports(self) -> dict[Socket, dict[str, Any]]:
-        """A pod in the host's network has no rules: it listens like any program."""
+        """Map each host port to its pod. hostNetwork pods are skipped, because they listen directly, without rules."""
         return {
             Socket(address, protocol.lower(), port): worker.pod
             for worker in self._workers.values()

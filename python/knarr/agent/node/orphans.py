@@ -36,7 +36,7 @@ class OrphanRemover:
     _removing: set[str] = field(default_factory=set)
 
     def is_orphan(self, uid: str) -> bool:
-        # During a shutdown, even pods that exist get no worker.
+        # Nothing is an orphan during a shutdown, when even existing pods get no worker.
         return uid not in self.table and uid not in self._removing and not self.node.shutting_down
 
     def remove_if_unknown(self, uid: str) -> None:
@@ -56,7 +56,7 @@ class OrphanRemover:
 
     async def remove_files(self, uid: str) -> None:
         await self.logs.remove_pod(uid)
-        if self.csi.has_volumes(uid):  # Their driver may not have started yet.
+        if self.csi.has_volumes(uid):  # Retry in the background: the CSI driver may not have started yet.
             release = partial(self._release_volumes, uid)
             self.tasks.supervise(f"orphan/{uid}/volumes", release, critical=False, health=self.node.health)
             return

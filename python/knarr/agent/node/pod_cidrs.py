@@ -51,7 +51,7 @@ class PodCidrs:
         if network is not None:
             masquerade.load(config.bridge, cidrs, network.cluster_cidr)
         elif config.proxy_kubeconfig is None or not masquerade.exists(config.bridge):
-            # An existing table may know added ranges. The network's task replaces it once it knows them too.
+            # Keep an existing table, which may have CIDRs that were added later. The network task will replace it.
             masquerade.load(config.bridge, cidrs, config.cluster_cidr)
         mtu = links.mtu(config.node_ip)
         cni.write(config.cni_dir / "net.d", cidrs, config.bridge, config.cni_dir / "ipam", mtu)

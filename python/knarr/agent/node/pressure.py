@@ -127,8 +127,8 @@ class NamespaceUsage:
 
 
 def select_victims(ranked: Sequence[Usage], namespaces: NamespaceUsage, capacity: int) -> list[Usage]:
-    """If a namespace hogs the resource, put its pods first and leave out those of modest namespaces. They are spared
-    even if the hog has no pod to evict."""
+    """Return the eviction candidates. If a namespace hogs the resource, its pods come first, and light users are
+    spared even if that namespace has no pod to evict."""
     used = namespaces.used
     victims = [usage for usage in ranked if not is_critical(usage.pod)]
     if max(used.values(), default=0) < capacity * HOG_FRACTION:
@@ -152,7 +152,6 @@ def format_bytes(value: int) -> str:
 
 
 def eviction_message(signal: str, thresholds: Mapping[str, str], seen: Mapping[str, Observation], usage: Usage) -> str:
-    """The message of an eviction."""
     name = resource(signal)
     available, capacity = seen[signal]
     text = f"The node was low on resource: {name}. "
@@ -202,7 +201,7 @@ class Pressures:
         self.now: tuple[str, ...] = ()
 
     def observe(self, signals: Iterable[str], now: float) -> bool:
-        """now: seconds. Returns whether the conditions have changed."""
+        """Record the signals that are below their thresholds. Returns whether the conditions changed. now: seconds."""
         self._seen |= dict.fromkeys(map(condition, signals), now)
         self._seen = {name: at for name, at in self._seen.items() if now - at < TRANSITION_SECONDS}
         before, self.now = self.now, tuple(sorted(self._seen))

@@ -26,7 +26,7 @@ Settings = tuple[Limits, int | None]
 
 
 class QosGroups:
-    """`unreserved` returns the resources for all pods together, and `pods` the pods that have not ended."""
+    """Maintains the QoS cgroups. `unreserved` returns the resources for all pods, and `pods` the active pods."""
 
     def __init__(
         self,

@@ -17,14 +17,14 @@ from .pressure import is_critical
 log = logging.getLogger(__name__)
 
 GRACE_SECONDS_MAX, CRITICAL_GRACE_SECONDS_MAX = 420, 90
-"""With their margins, both rounds fit into the ten minutes that the supervisor waits."""
+"""The longest grace periods of normal and critical pods. With margins, they fit the supervisor's ten-minute wait."""
 MARGIN_SECONDS = 20
 """The runtime gets this long to kill the remaining containers and release their addresses."""
 REPORT_SECONDS = 5.0
 
 
 async def stop_pods(workers: Callable[[], Sequence[PodWorker]]) -> None:
-    """Critical pods stop in a second round, because the others may need them until they end."""
+    """Stop all pods. Critical pods stop last, because the others may need them."""
     for critical, grace in ((False, GRACE_SECONDS_MAX), (True, CRITICAL_GRACE_SECONDS_MAX)):
         stops = {w.name: w.shut_down(grace) for w in workers() if is_critical(w.pod) == critical}
         await _wait("pods to stop", stops, grace + MARGIN_SECONDS)

@@ -45,7 +45,7 @@ NOT_READY_POLL_SECONDS = 0.2
 RUNTIME_SECONDS = 30.0
 """A runtime that takes longer to report its status is down."""
 IMAGES_MAX = 50
-"""Loaded images are listed even beyond this, because `knarr image load` waits for them."""
+"""How many images the status lists. Loaded images may exceed this, because `knarr image load` waits for them."""
 TASKS_FAILING = "TasksFailing"
 STATUS_TASK = "node-status"
 FAILURES_SHOWN_MAX, REASON_LENGTH_MAX = 10, 500
@@ -165,7 +165,7 @@ def pod_cidrs(node: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 class NodeStatus:
-    """The node registers before `runtime` is resolved, to get its range of pod addresses in the meantime."""
+    """Maintains the Node object. It registers while the runtime is still starting, to get its pod CIDR early."""
 
     def __init__(
         self,
@@ -230,14 +230,14 @@ class NodeStatus:
             self._deleted = False
 
     async def _adopt(self, write: Awaitable[dict[str, Any]]) -> None:
-        """Keep the response of a write, unless a later revision was seen while it was on its way."""
+        """Store the Node that a write returns, unless a newer revision arrived in the meantime."""
         before = self.node
         response = await write
         if self.node is before or revision(response) >= revision(self.node):
             self.node = response
 
     def on_deleted(self) -> None:
-        """Somebody deleted the object. It returns when the agent restarts or somebody creates it."""
+        """Record that the Node was deleted. The agent does not register it again until it restarts."""
         if not self._deleted:
             log.warning("the Node was deleted; restart the agent to register it again")
         self._deleted = True
@@ -308,7 +308,7 @@ class NodeStatus:
     def _conditions(self, runtime_problem: str, heartbeat: bool) -> list[dict[str, Any]]:
         old = (self.node.get("status") or {}).get("conditions") or []
         fresh = conditions(self._pressures(), "; ".join(filter(None, (self._agent_problem(), runtime_problem))))
-        # A node on which nothing ever failed has exactly a kubelet's conditions.
+        # Add TasksFailing only once a task has failed, so that a healthy node has exactly kubelet's conditions.
         if self.health.failures or any(c["type"] == TASKS_FAILING for c in old):
             fresh.insert(-1, tasks_condition(self.health.failures))
         return with_timestamps(fresh, old, timestamp(time.time_ns()) or "", heartbeat)
@@ -482,7 +482,7 @@ class NodeStatus:
             await self.report_problem()
             self.request_update()
         while True:
-            # Each write of a Node without a range requests one.
+            # Without a pod CIDR, write the Node in every round: each write retries the allocation.
             lacks = self.lacks_range()
             soon = not self.ready.is_set() and not lacks and not self._deleted and not self._agent_problem()
             with contextlib.suppress(TimeoutError):

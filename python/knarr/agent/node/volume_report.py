@@ -26,14 +26,14 @@ class VolumeReport:
         self._due = volumes_changed
 
     def on_update(self, node: Mapping[str, Any]) -> None:
-        """The Node may have lost the list, for example because it was created again."""
+        """Trigger a report if the annotation has changed, for example because the Node was recreated."""
         reported = (node["metadata"].get("annotations") or {}).get(ANNOTATION, "")
         if reported != self._reported:
             self._reported = reported
             self._due.set()
 
     async def run(self) -> None:
-        """Raises ApiError, OSError."""
+        """Keep the annotation up to date. Raises ApiError, OSError."""
         await in_disk_thread(self._volumes.scan)
         while True:
             names = ",".join(await in_disk_thread(self._volumes.names))

@@ -126,7 +126,7 @@ class PodActions:
         return [] if self._cleaned else self._volumes.states()
 
     def _shares_claim(self, claim: str) -> bool:
-        """Whether another running pod has this claim. One that is being deleted leaves the volume to its successor."""
+        """Whether another running pod uses this claim. Terminating pods do not count."""
         return any(
             (volume.get("persistentVolumeClaim") or {}).get("claimName") == claim
             for pod in self._shared.running_pods()
@@ -162,14 +162,14 @@ class PodActions:
         return str(next(iter(self._sources().pod_ips), ""))
 
     async def _read_objects(self) -> None:
-        """Raises TimeoutError."""
+        """Watch the objects that the pod references, and wait until they are cached. Raises TimeoutError."""
         async with self._shared.pools.loop_seconds.computing():
             self._shared.objects.use(self.uid, self.namespace, self._size.references)
         await self._shared.objects.synced(self.uid)
 
     def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """Replace the pod's sandboxes and containers by the runtime's complete records."""
-        # Lists do not have the addresses, which containers that outlive their sandbox still use.
+        # Keep the known IPs: lists omit them, and containers that outlive their sandbox still use them.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}
         self.sandboxes = {key: replace(s, ips=s.ips or known.get(key, ())) for key, s in sandboxes.items()}
         for container in containers.values():
@@ -220,7 +220,7 @@ class PodActions:
         task.add_done_callback(done)
 
     def _action_failed(self, key: tuple[str, str], error: BaseException) -> None:
-        """The worker's loop raises the error, so it decides again after a back-off instead of at once."""
+        """Pass the error to the worker's loop, which retries after a back-off."""
         self._action_error = error
         if key[0] == "kill":
             self._runs[key[1]].grace = None
@@ -389,8 +389,7 @@ class PodActions:
                 targets[0].id if targets else "",
             )
         except StartFailed as failed:
-            # Whatever ended a running container may also be ending its sandbox; at a first start there is nothing to
-            # wait for.
+            # On a restart, wait to see whether the sandbox died together with the container.
             if await self._sandbox_died(sandbox, SETTLE_SECONDS if restarts else ()):
                 # This is not the container's fault: it is restarted immediately in the next sandbox.
                 return
@@ -414,7 +413,7 @@ class PodActions:
             await self._post_start(spec, container, hook)
 
     async def _stop_unknown(self, name: str) -> None:
-        """A container whose state the runtime has lost may still run, and must not do so twice. Raises StartFailed."""
+        """Stop runs of the container whose state is unknown, so that it never runs twice. Raises StartFailed."""
         for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
             self._record_event(
                 "Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name
@@ -426,7 +425,7 @@ class PodActions:
             await self._refresh_container(container.id)
 
     async def _sandbox_died(self, sandbox: Sandbox, delays: Sequence[float]) -> bool:
-        """Check now, and again after each of these delays (in seconds) as long as the sandbox is reported ready."""
+        """Whether the sandbox is gone or unready. Checks now, and again after each delay (in seconds)."""
         for delay in (0.0, *delays):
             await asyncio.sleep(delay)
             try:
@@ -455,7 +454,7 @@ class PodActions:
             grace = steps.grace_seconds(self.pod)
             self._kill(steps.KillContainer(container.id, spec["name"], grace, "FailedPostStartHook"))
         else:
-            # After a failed or cancelled hook, the container must never count as running.
+            # Clear the flag only on success: after a failed or cancelled hook, the container must not count as running.
             self._runs[container.id].post_start = False
 
     def _restart(self, container: Container, message: str) -> None:
@@ -540,7 +539,7 @@ class PodActions:
         self._cleaned = True
 
     def _release_shares(self) -> None:
-        """Release them now, because a finished pod may never be deleted."""
+        """Release the pod's cached objects and quotas without waiting for its deletion, which may never come."""
         self._shared.objects.forget(self.uid)
         self._shared.tokens.forget(self.uid)
         self._shared.images.forget(self.uid)

@@ -125,6 +125,6 @@ def _resource_rejection(name: str, wanted: int, used: int, capacity: int) -> Rej
 
 
 def _ports_conflict(ports: Iterable[tuple[str, str, int]], taken: set[tuple[str, str, int]]) -> bool:
-    """A port is an address, a protocol and a number. The address "" stands for all."""
+    """Whether any port is taken. A port is (address, protocol, number); the address "" matches all."""
     anywhere = {port[1:] for port in taken}
     return any(port in taken or ("", *port[1:]) in taken or (not port[0] and port[1:] in anywhere) for port in ports)

@@ -44,7 +44,7 @@ class StartFailed(Exception):
     for the default."""
 
     def __init__(self, reason: str, message: str, retry_at: float = 0.0, container_id: str = "") -> None:
-        message = message[:MESSAGE_BYTES_MAX]  # it may quote the pod's data, and goes into its status
+        message = message[:MESSAGE_BYTES_MAX]  # Truncate: it may quote the pod's data, and goes into the status.
         super().__init__(message)
         self.reason, self.message, self.retry_at, self.container_id = reason, message, retry_at, container_id
 
@@ -54,7 +54,7 @@ class ContainerStarter:
 
     def __init__(self, runtime: Runtime, images: ImagePuller, volumes: PodVolumes, pools: Pools) -> None:
         self._pools = pools
-        self._creating = asyncio.Lock()  # each request may have megabytes of variables
+        self._creating = asyncio.Lock()  # One request at a time: each may have megabytes of variables.
         self._runtime, self._images, self._volumes = runtime, images, volumes
         self._sandbox_request: SandboxSpec | None = None
 
@@ -87,7 +87,7 @@ class ContainerStarter:
         target: the container whose processes this one may see.
         """
         name = container["name"]
-        # Runtimes allow a privileged container only if this request says so, and an ephemeral one can be the first.
+        # Recompute `security`: a privileged ephemeral container starts only if the sandbox request is privileged.
         sandbox_request = replace(self.sandbox_request(pod, facts, sandbox.attempt), security=sandbox_security(pod))
         try:
             names = dict.fromkeys(each.get("name", "") for each in pod["spec"].get("imagePullSecrets") or ())
@@ -134,7 +134,7 @@ class ContainerStarter:
     async def _submit(
         self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec, record_event: RecordEvent
     ) -> str:
-        """Returns the id of the new container. Raises StartFailed."""
+        """Check the environment, create the container and return its id. Raises StartFailed."""
         if binary := binary_variable_names(spec.env):
             text = f"environment variable {', '.join(binary)} is not valid UTF-8; mount the Secret as a volume instead"
         else:
@@ -146,13 +146,13 @@ class ContainerStarter:
         raise StartFailed("CreateContainerError", text)
 
     async def _create(self, sandbox_id: str, spec: ContainerSpec, sandbox_request: SandboxSpec) -> str:
-        """If an earlier call succeeded but its response was lost, the name is taken: remove that container, once."""
+        """Create a container. If a call whose response was lost took the name, remove its container and retry."""
         try:
             return await self._runtime.create_container(sandbox_id, spec, sandbox_request)
         except RuntimeCallError as error:
             if "is reserved for" not in str(error):
                 raise
-            # The text may quote the pod's spec, so an id in it proves nothing.
+            # Find the container by labels. An id in the error text could come from the pod's spec.
             own = await self._runtime.containers({POD_UID: sandbox_request.uid, CONTAINER_NAME: spec.name})
             stale = next((container for container in own if container.attempt == spec.attempt), None)
             if stale is None:
@@ -199,7 +199,7 @@ def _termination_mount(pod: Mapping[str, Any], container: Mapping[str, Any], att
     path = termination_file(facts, pod, container["name"], attempt)
     path.parent.mkdir(parents=True, exist_ok=True)
     tree.remove(path)
-    # Writable by every user, because it is a file of a single container.
+    # The container may run as any user, and no other container mounts this file.
     tree.create_file(path, b"", 0o666)
     return Mount(container.get("terminationMessagePath") or "/dev/termination-log", str(path), selinux_relabel=True)
 
@@ -212,8 +212,8 @@ def _read(path: Path) -> str:
 
 
 def read_termination(facts: NodeFacts, pod: Mapping[str, Any], container: Container) -> str:
-    """The message of a terminated container: the end of its file or, if the policy says so and it failed without a
-    message, of its log."""
+    """Return a container's termination message. With FallbackToLogsOnError, a container that failed without a
+    message gets the end of its log."""
     if TERMINATION_PATH not in container.annotations:
         return ""
     file = termination_file(facts, pod, container.name, container.attempt)

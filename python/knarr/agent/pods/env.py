@@ -48,7 +48,7 @@ class Sources:
 
 def references(text: str) -> Iterator[re.Match[str]]:
     """Find each $$ and $(NAME). Group 1 is the name."""
-    # Searching for the end of each unclosed $( would take quadratic time.
+    # Look for $(NAME) only up to the last ")". Scanning from each unclosed $( would take quadratic time.
     closed = text.rfind(")") + 1
     return chain(_REFERENCE.finditer(text, 0, closed), _ESCAPE.finditer(text, closed))
 
@@ -69,7 +69,7 @@ def expand(text: str, *environments: Mapping[str, str]) -> str:
 
 
 def expand_all(words: Iterable[str], variables: Mapping[str, str]) -> tuple[str, ...]:
-    """The words of a command. Raises ConfigError if they are too large."""
+    """Expand each word of a command. Raises ConfigError if the result is too large."""
     expanded, size = [], 0
     for word in words:
         expanded.append(expand(word, variables))
@@ -146,7 +146,7 @@ LINKED_FIELDS = ("spec.clusterIP", "spec.ports")
 
 
 def linked_fields(service: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of a Service that its variables need. A cluster may have thousands."""
+    """Strip a Service to the fields that its variables need, because a cluster may have thousands of Services."""
     metadata, spec = service["metadata"], service["spec"]
     ports = spec.get("ports") or []
     if len(ports) > PLAIN_PORTS_MAX:

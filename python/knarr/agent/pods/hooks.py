@@ -19,7 +19,7 @@ class HookError(Exception):
 async def run_hook(
     runtime: Runtime, handler: Mapping[str, Any], container: Mapping[str, Any], container_id: str, ip: str
 ) -> None:
-    """Raises HookError, whatever went wrong: a broken hook must not keep its container from being stopped."""
+    """Run a hook. Every failure becomes a HookError, so that a broken hook cannot block the container's stop."""
     try:
         await _run(runtime, handler, container, container_id, ip)
     except HookError:
@@ -50,10 +50,10 @@ async def _run(
         where = (host, port, 3600.0, "kube-lifecycle/1.34")
         outcome = await http_get(action, *where)
         if PLAIN_HTTP_ERROR in outcome.text:
-            # Credentials that were meant for TLS must not travel without it.
+            # Retry without TLS, and drop the Authorization header so that it is not sent in clear text.
             headers = [each for each in action.get("httpHeaders") or () if each["name"].lower() != "authorization"]
             outcome = await http_get({**action, "scheme": "HTTP", "httpHeaders": headers}, *where)
-        # An error response counts too: the hook was called.
+        # Any HTTP status counts as success, because the hook was called.
         if not outcome.ok and not outcome.answered:
             raise HookError(outcome.text)
     elif action := handler.get("sleep"):

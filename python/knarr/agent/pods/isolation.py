@@ -39,7 +39,7 @@ class IsolationSupport:
 
 
 async def detect_support(runtime: Runtime, container: Mapping[str, Any], spec: ContainerSpec) -> IsolationSupport:
-    """The runtime is asked only if its response matters for this container. Raises RuntimeCallError."""
+    """Detect the node's features, asking the runtime only if the container needs that. Raises RuntimeCallError."""
     host = _host_support()
     recursive = any(mount.get("recursiveReadOnly") for mount in container.get("volumeMounts") or ())
     if not (host.host_selinux or recursive or spec.security.supplemental_groups_strict):
@@ -62,7 +62,7 @@ def _host_support() -> IsolationSupport:
 
 @cache
 def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
-    """The counters of thermal throttling, which tell a container what others on the host do."""
+    """Return the thermal throttling counters to mask, because they leak other workloads' activity."""
     return tuple(sorted(map(str, cpus.glob("cpu[0-9]*/thermal_throttle"))))
 
 
@@ -96,7 +96,7 @@ def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
         return
     if support.host_selinux:
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled in the container runtime")
-    # Kubernetes' conformance tests set a level, and expect these pods to run on hosts without SELinux.
+    # Accept a label with only a level: the conformance tests run such pods on hosts without SELinux.
     if label != SELinuxLabel(level=label.level):
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
 

@@ -12,7 +12,7 @@ from .podspec import every_container, object_references
 REASON = "NodeLimitExceeded"
 CONTAINERS_MAX = 250
 INIT_CONTAINERS_MAX = 100
-"""Init containers run one after another, and the whole status is computed after each."""
+"""This limit is lower, because the whole pod status is recomputed after each init container."""
 VOLUMES_MAX = 1000
 MOUNTS_MAX = 10_000
 REFERENCES_MAX = 1000
@@ -51,7 +51,7 @@ class PodSize:
         self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
 
     def reserve(self, pools: Pools) -> str:
-        """Take the pod's part of its namespace's shares, all or nothing. Returns why it cannot have it, or ""."""
+        """Reserve the pod's containers and mounts in its namespace's shares, or nothing. Returns the error, or ""."""
         if self.excess:
             return self.excess
         namespace, uid = self._holder

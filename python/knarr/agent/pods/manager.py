@@ -146,7 +146,7 @@ class PodManager:
         return any(sandbox.ready for sandbox in sandboxes) or (self._config.pods_dir / uid).exists()
 
     def _has_room(self, pod: Object, size: int) -> bool:
-        """A parked pod stays parked here, because its records must be read from the runtime first."""
+        """Whether the pod fits its namespace's share. False for a parked pod, whose records `_resume` must read."""
         metadata = pod["metadata"]
         return metadata["uid"] not in self._table.parked and self._pools.pod_bytes.fits(metadata["namespace"], size)
 

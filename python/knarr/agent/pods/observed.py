@@ -88,7 +88,7 @@ def timestamp(nanoseconds: int) -> str | None:
     return _rfc3339(nanoseconds // 1_000_000_000) if nanoseconds else None
 
 
-@lru_cache(maxsize=256)  # A status repeats the same few times.
+@lru_cache(maxsize=256)  # A status formats the same few timestamps repeatedly.
 def _rfc3339(second: int) -> str:
     return format_time(second)
 

@@ -26,9 +26,9 @@ LIST_SECONDS_WITHOUT_EVENTS = 1.0
 LIST_FAILURES_MAX = 10
 """Lists that may fail in a row before the node reports it. A few fail whenever the runtime restarts."""
 UNKNOWN_MAX = 1024
-"""How many ends of unknown containers are remembered."""
+"""How many exits of unknown containers are remembered."""
 SETTLE_SECONDS = (0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0)
-"""The runtime updates its record shortly after the event, so it is asked again until the record shows the end."""
+"""The delays between polls after an exit event. The runtime updates its record shortly after the event."""
 
 
 class Worker(Protocol):
@@ -115,7 +115,7 @@ class Pleg:
             await asyncio.sleep(backoff.next())
 
     async def _check(self, container_id: str) -> None:
-        """This needs its own task, because it takes seconds if only a child process has run out of memory."""
+        """Handle a container's events in a separate task, which takes seconds if only a child was OOM-killed."""
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False
@@ -201,14 +201,14 @@ class Pleg:
         workers = dict(self._workers())  # pods come and go while we wait for the runtime
         for uid, worker in workers.items():
             if uid not in before or (worker.sandboxes, worker.containers) != before[uid]:
-                # It changed during the list, so both states are outdated; the next list will tell.
+                # The worker's state changed during the list. Compare it in the next list.
                 continue
             try:
                 await self._compare(worker, sandboxes.get(uid, {}), containers.get(uid, {}))
             except RuntimeCallError as error:
                 if not error.not_found:
                     raise
-                self._missed = True  # it was removed during the list, which goes on for the other pods
+                self._missed = True  # A container or sandbox vanished during the list. List again soon.
         for uid in sandboxes.keys() - workers.keys() - before.keys():
             self._orphan(uid)
 

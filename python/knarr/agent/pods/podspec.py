@@ -46,7 +46,7 @@ LOCAL_HOSTS = (
 )
 PATH_BYTES_MAX = 4096
 LABELS_BYTES_MAX, PORTS_BYTES_MAX = 16 << 10, 4 << 10
-"""These only inform other users of the runtime, and each of its lists repeats them. Larger ones are left out."""
+"""Larger pod labels and port lists are not passed to the runtime: they are informational, and bloat each list call."""
 HOSTNAME_BYTES_MAX = 63
 KERNEL_HOSTNAME_BYTES_MAX = 64
 DNS_SERVERS_MAX, DNS_SEARCHES_MAX = 3, 32
@@ -149,7 +149,7 @@ def _merge_options(old: Iterable[str], new: Iterable[str]) -> list[str]:
 
 
 def _reachable_from_pods(server: str) -> bool:
-    """Loopback and IPv6 link-local addresses mean something else in a pod's network namespace."""
+    """Whether pods can reach the server. Loopback and IPv6 link-local addresses are local to a network namespace."""
     try:
         address = ipaddress.ip_address(server)
     except ValueError:
@@ -158,7 +158,7 @@ def _reachable_from_pods(server: str) -> bool:
 
 
 def _as_single_word(text: str) -> str:
-    """A user's text as one word of a hosts file or resolv.conf. Neither format has an escape for separators."""
+    """Replace separators and comment characters with "_". Hosts files and resolv.conf cannot escape them."""
     return re.sub(r"[^!-~]|[#;]", "_", text)
 
 
@@ -192,10 +192,10 @@ def _requested_dns(pod: Mapping[str, Any], node: NodeFacts) -> tuple[tuple[str, 
         servers = list(node.cluster_dns)
         base = f"svc.{node.cluster_domain}"
         searches = [f"{pod['metadata']['namespace']}.{base}", base, node.cluster_domain, *searches]
-        # The node's options are meant for its own DNS servers.
+        # Drop the node's options, which are meant for its own DNS servers.
         options = ["ndots:5"]
     elif not spec.get("hostNetwork"):
-        # The cluster's DNS server runs on the host, so it can forward to a resolver that pods cannot reach.
+        # If pods can reach none of the host's resolvers, use the cluster's DNS server, which forwards from the host.
         servers = [server for server in servers if _reachable_from_pods(server)] or list(node.cluster_dns) or servers
     if config := spec.get("dnsConfig"):
         servers = [*servers, *(config.get("nameservers") or ())]
@@ -259,13 +259,13 @@ def cgroup(pod: Mapping[str, Any], node: NodeFacts) -> str:
 
 
 def sandbox_spec(pod: Mapping[str, Any], node: NodeFacts, attempt: int) -> SandboxSpec:
-    """Raises ConfigError if the kernel would reject the hostname."""
+    """Build the pod's sandbox request. Raises ConfigError if the kernel would reject the hostname."""
     metadata, spec = pod["metadata"], pod["spec"]
     servers, searches, options = dns(pod, node)
     name, domain = hostname(pod, node.cluster_domain)
     ports = tuple(
         PortMapping(p.get("protocol") or "TCP", p["containerPort"], p["hostPort"], p.get("hostIP") or "")
-        # The scheduler reserves no host ports for other init containers.
+        # Skip init containers other than sidecars: the scheduler reserves no host ports for them.
         for c in (*filter(is_sidecar, spec.get("initContainers", ())), *spec["containers"])
         for p in c.get("ports") or ()
         if p.get("hostPort")
@@ -312,7 +312,7 @@ def container_spec(
     mounts: tuple[Mount, ...],
     node: NodeFacts,
 ) -> ContainerSpec:
-    """`restarts` is the count for the status, and `attempt` is unique for each container name in the pod.
+    """Build a container's request. restarts: the count in the status. attempt: unique among this container's runs.
 
     Raises ConfigError in the same cases as kubelet's CreateContainerConfigError.
     """
@@ -350,7 +350,7 @@ def container_spec(
 
 
 def _ports_annotation(container: Mapping[str, Any]) -> dict[str, str]:
-    """Monitoring agents that ask the runtime find a container's ports here."""
+    """Return the annotation from which monitoring agents read a container's ports."""
     fields = ("name", "hostPort", "containerPort", "protocol", "hostIP")
     ports = [{field: port[field] for field in fields if port.get(field)} for port in container.get("ports") or ()]
     text = json.dumps(ports, separators=(",", ":"))

@@ -18,10 +18,10 @@ from ..runtime import ExecResult
 
 BODY_BYTES_MAX = 10 << 10
 RESPONSE_BYTES_MAX = 128 << 10
-"""The limit includes the headers. The timeout is no protection, because the pod chooses it."""
+"""The size limit of a response, including headers. The timeout is no bound, because the pod chooses it."""
 REDIRECTS_MAX = 10
 _lookups = threads(8, "probe-dns")
-"""A lookup keeps its thread after its probe has timed out, so slow names would fill asyncio's own pool."""
+"""A separate pool for DNS lookups, which outlive their probes' timeouts and would fill asyncio's default pool."""
 
 PLAIN_HTTP_ERROR = "http: server gave HTTP response to HTTPS client"
 
@@ -55,14 +55,14 @@ def exec_output(result: ExecResult) -> str:
 
 
 def target_host(action: Mapping[str, Any], pod_ip: str) -> str:
-    """Raises ValueError if there is no address. A default such as localhost would reach the node."""
+    """Return the action's host or the pod's IP. Raises ValueError without either: localhost would be the node."""
     if host := action.get("host") or pod_ip:
         return str(host)
     raise ValueError("the pod has no IP address")
 
 
 def resolve_port(port: int | str, container: Mapping[str, Any]) -> int:
-    """A number, or the name of one of the container's ports. Raises ValueError."""
+    """Resolve a port number or the name of a container port. Raises ValueError."""
     if isinstance(port, int):
         return port
     for known in container.get("ports") or ():
@@ -85,7 +85,7 @@ async def resolve_host(host: str) -> list[str]:
 
 
 def request_headers(action: Mapping[str, Any], agent: str) -> list[tuple[str, str]]:
-    """The action's headers, all values of a repeated one too. An empty Accept or User-Agent removes the default."""
+    """Return the default headers and the action's, keeping repeats. An empty Accept or User-Agent is omitted."""
     given = [(header["name"], header.get("value") or "") for header in action.get("httpHeaders") or ()]
     named = {name.lower() for name, _ in given}
     defaults = [
@@ -96,7 +96,7 @@ def request_headers(action: Mapping[str, Any], agent: str) -> list[tuple[str, st
 
 @cache
 def _connector_factory() -> Callable[[], Any]:
-    """aiohttp is imported at the first HTTP probe."""
+    """Return a factory of connectors that limit the response size. Imports aiohttp at the first HTTP probe."""
     import aiohttp
 
     class Resolver(aiohttp.abc.AbstractResolver):
@@ -125,7 +125,7 @@ async def http_get(action: Mapping[str, Any], host: str, port: int, seconds: flo
 
     scheme = (action.get("scheme") or "HTTP").lower()
     shown = f"[{host}]" if ":" in host else host
-    # Spaces and line breaks would end the request line.
+    # Escape spaces and line breaks, which would end the request line.
     path = quote(action.get("path") or "/", safe=string.punctuation)
     text = f"{scheme}://{shown}:{port}{path if path.startswith('/') else '/' + path}"
     if not re.fullmatch(r"[\w.:-]+", host):
@@ -200,7 +200,7 @@ async def grpc_health(host: str, port: int, service: str, seconds: float) -> Pro
     from google.protobuf.wrappers_pb2 import StringValue
 
     shown = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-    request = StringValue(value=service).SerializeToString()  # the same wire format
+    request = StringValue(value=service).SerializeToString()  # encoded like HealthCheckRequest
     options = [("grpc.enable_http_proxy", 0), ("grpc.max_receive_message_length", RESPONSE_BYTES_MAX)]
     async with grpc.aio.insecure_channel(shown, options=options) as channel:
         check: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/grpc.health.v1.Health/Check")

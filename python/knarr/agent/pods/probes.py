@@ -31,7 +31,7 @@ RETRIES_ON_ERROR = 3
 FIRST_RETRY_SECONDS = 0.25
 """The delay after a failed readiness probe of an unready container. It doubles up to the period."""
 SPEC_BYTES_PER_PROBE, EXEC_BYTES_PER_PROBE = 4 << 10, 64 << 10
-"""A probe counts once more for this much of its definition, and of its command and output."""
+"""The rate limit charges one extra probe per this many bytes of spec, and of exec command and output."""
 COMMAND_BYTES_MAX = 256 << 10
 KINDS = ("startup", "readiness", "liveness")
 
@@ -61,7 +61,7 @@ class Target:
 
 
 class ContainerProbes:
-    """changed: called when `state` has changed.
+    """Runs the probes of one container. changed: called when `state` has changed.
     unhealthy: records an Event with a reason and a message.
     counts: receives the number of runs by container, kind and result."""
 
@@ -146,7 +146,7 @@ class ContainerProbes:
         return kind == "startup" or (kind == "liveness" and not success)
 
     async def _run_within_share(self, spec: Mapping[str, Any]) -> ProbeResult:
-        """Beyond its namespace's share a probe is late. It does not fail, because its timeout begins afterwards."""
+        """Run a probe once its namespace's limits allow it. The wait does not count against its timeout."""
         pools, is_exec = self._pools, "exec" in spec
         await pools.probe_rate.wait()
         inputs = spec, self._target.container.get("env" if is_exec else "ports")
@@ -155,7 +155,7 @@ class ContainerProbes:
             return await run_probe(self._runtime, spec, self._target, pools.probe_rate.charge)
 
     async def _probe_with_retries(self, kind: str, spec: Mapping[str, Any]) -> bool | None:
-        """Returns None if the probe could not be run, which says nothing about the container."""
+        """Return whether the probe succeeded, or None if it could not be run despite retries."""
         title = kind.capitalize()
         error = ""
         for _ in range(RETRIES_ON_ERROR):

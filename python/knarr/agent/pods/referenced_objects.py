@@ -49,7 +49,7 @@ KINDS = {
 CLAIM_PROTECTION = "kubernetes.io/pvc-protection"
 SYNC_SECONDS = 30.0
 POD_BYTES_MAX = 32 << 20
-"""The memory of all objects that one pod uses."""
+"""The memory limit for all objects that one pod references."""
 _NAME = re.compile(r"[a-z0-9.-]{1,253}")
 """Matches all valid names. A pod may refer to any text, which must not become part of a selector."""
 
@@ -62,7 +62,7 @@ def _key(kind: str, namespace: str, name: str) -> Key:
 
 
 def _is_root_ca(key: Key) -> bool:
-    """This ConfigMap is exempt from all limits, because a pod's token is written together with it."""
+    """Whether this is the root CA ConfigMap. It is exempt from all limits, because token volumes need it."""
     return (key[0], key[2]) == ("ConfigMap", "kube-root-ca.crt")
 
 
@@ -71,7 +71,7 @@ def _selector(key: Key) -> str:
 
 
 def _weight(key: Key) -> int:
-    """How many watches the API server counts for this one."""
+    """Return the weight of this object's watch in the API server's watch limit."""
     return 1 + len(_selector(key)) // 256
 
 
