@@ -70,7 +70,7 @@ pub fn civil_from_days(days: i64) -> (i64, i64, i64) {
 
 /// A source of time. knarr-io has the real one. In a simulation, time stands still until it is moved.
 pub trait Clock: Send + Sync {
-    /// Monotonic. It includes the time when the machine is suspended, so that leases expire meanwhile.
+    /// The monotonic time. It advances while the machine is suspended, so that leases expire meanwhile.
     fn now(&self) -> Instant;
     /// The wall-clock time, for people and for `creationTimestamp`; it may jump.
     fn wall(&self) -> WallTime;

@@ -62,7 +62,7 @@ position! {
     LogIndex
 }
 position! {
-    /// A member of the Raft group. (Nodes run pods; members are in Raft.)
+    /// The id of a member of the Raft group. (Nodes run pods; members are in Raft.)
     MemberId
 }
 

@@ -79,7 +79,7 @@ pub const LEASE_SECONDS_MAX: i64 = 9_000_000_000;
 /// Milliseconds between two syncs of the log if all waiting writes can be delayed. These are the Lease renewals of
 /// nodes.
 pub const DEFERRED_SYNC_MS: u64 = 5;
-/// Proposals of one member with an unknown outcome.
+/// Maximum number of one member's proposals that wait for their outcome.
 pub const PROPOSALS_IN_FLIGHT_MAX: usize = 1 << 16;
 
 /// Bytes of a request's body. This is kube-apiserver's limit, so that knarr accepts and refuses the same bodies, with
@@ -91,11 +91,11 @@ pub const UNREAD_BYTES_MAX: usize = 1 << 30;
 /// Bytes of a body or stored object above which a write is processed outside the I/O threads. Such a write takes about
 /// a millisecond, so that the change of threads adds little.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
-/// Validation errors in one response. Further ones are only counted.
+/// Maximum number of validation errors in one response. Further errors are only counted.
 pub const CAUSES_MAX: usize = 1_000;
-/// Warnings in one response. Each is a header, and some rules warn about every pair of items.
+/// Maximum number of warnings in one response. Each is a header, and some rules warn about every pair of items.
 pub const WARNINGS_MAX: usize = 256;
-/// Look-ups for checking that a user holds the rules of a role: about 0.1 s.
+/// Maximum number of look-ups in the check that a user holds all rules of a role: about 0.1 s.
 pub const ESCALATION_STEPS_MAX: usize = 5_000_000;
 
 /// Bytes of history in the watch hub's ring of one resource.
@@ -120,16 +120,15 @@ pub const WATCH_BOOKMARK_SECONDS: u32 = 60;
 
 /// Milliseconds of one tick of Raft. A group of one does not tick.
 pub const TICK_MS: u64 = 50;
-/// Ticks without a leader before a member starts an election: one to two seconds, because it adds a random number up to
-/// the same again.
+/// The minimum election timeout in ticks. Random jitter can double it, so it lasts one to two seconds.
 pub const ELECTION_TICKS: usize = 20;
 /// Ticks between heartbeats of a leader.
 pub const HEARTBEAT_TICKS: usize = 2;
 /// Ticks between candidates if the leader closed its connections: the next in line waits this long for the one before
 /// it.
 pub const STAGGER_TICKS: u64 = 3;
-/// Ticks after which a silent member counts as gone: three seconds, so that after five at the latest no client is sent
-/// to it.
+/// Ticks after which a silent member counts as gone: three seconds, so that clients are no longer sent to it after five
+/// seconds.
 pub const SILENT_TICKS_MAX: u64 = 60;
 /// Ticks that a write or a read waits for a leader before the caller learns that there is none, or that the outcome is
 /// unknown: five seconds, enough for several elections.

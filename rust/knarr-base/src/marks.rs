@@ -24,7 +24,7 @@ pub fn hit(name: &'static str) {
 pub struct Watch(());
 
 impl Watch {
-    /// Begins to count.
+    /// Starts counting marks.
     #[must_use]
     pub fn new() -> Self {
         WATCHES.fetch_add(1, Ordering::Relaxed);

@@ -13,7 +13,7 @@ pub trait Rng: Send {
 
     /// True with probability `p` (0 never, 1 always).
     fn chance(&mut self, p: f64) -> bool {
-        // 53 bits fill a double exactly; 1.0 is greater than all of them.
+        // Use 53 random bits, which an f64 holds exactly, so that p = 1.0 is always true.
         ((self.next_u64() >> 11) as f64) < p * (1u64 << 53) as f64
     }
 

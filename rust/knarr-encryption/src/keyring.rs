@@ -29,7 +29,7 @@ impl<'a> Keyring<'a> {
         Self { current: std::str::from_utf8(id).unwrap_or("?"), handover }
     }
 
-    /// The record for a key, with a copy for the holders of each of `others`.
+    /// Encodes the record for `current`, with one copy of it encrypted under each of `others`.
     pub(crate) fn encode(current: &Key, others: &[Key]) -> Result<Vec<u8>, Error> {
         let mut value = key_id(current).into_bytes();
         let mut keys = Keys::default();

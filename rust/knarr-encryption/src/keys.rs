@@ -23,7 +23,7 @@ const PREFIX: &[u8] = b"k8s:enc:aesgcm:v1:";
 pub(crate) const ID_BYTES: usize = 16;
 const HEADER_BYTES: usize = PREFIX.len() + ID_BYTES + 1;
 const TAG_BYTES: usize = 16;
-/// How much longer an encrypted value is.
+/// The bytes that encryption adds to a value.
 pub(crate) const OVERHEAD_BYTES: usize = HEADER_BYTES + NONCE_LEN + TAG_BYTES;
 
 fn derive(purpose: &str, secret: &[u8]) -> Key {
@@ -38,13 +38,13 @@ pub fn key_id(key: &Key) -> String {
     derive("knarr encryption key id", key)[..ID_BYTES / 2].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A key from another secret that all masters have, such as the CA's private key.
+/// Derives a handover key from a secret that all masters have, such as the CA's private key.
 #[must_use]
 pub fn shared_key(secret: &[u8]) -> Key {
     derive("knarr encryption handover", secret)
 }
 
-/// The id of the key that a stored value is encrypted with; None for a plain value.
+/// The id of the key that a stored value is encrypted with; None if it is not encrypted.
 pub(crate) fn key_id_of_value(value: &[u8]) -> Option<&str> {
     let rest = value.strip_prefix(PREFIX)?;
     Some(rest.get(..ID_BYTES).and_then(|id| std::str::from_utf8(id).ok()).unwrap_or("?"))

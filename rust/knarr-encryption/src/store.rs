@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use crate::keyring::{KEYRING, Keyring};
 use crate::keys::{Error, Key, Keys, key_id_of_value};
 
-/// What the paths of Secrets begin with.
+/// The path prefix of Secrets.
 pub const SECRETS: &[u8] = b"core/secrets/";
 const SECRETS_END: &[u8] = b"core/secrets0";
 const SPACE: KeySpace = KeySpace::Cluster;
@@ -91,7 +91,7 @@ impl Cipher {
         Ok(())
     }
 
-    /// For watchers, a version that cannot be decrypted does not exist. Reads of it report the error.
+    /// Decrypts a change for watchers, and omits versions that cannot be decrypted. Reads report those errors.
     fn decrypt_change(&self, change: &Change) -> Option<Change> {
         let decrypt = |record: &Option<Arc<Record>>| self.decrypt(&change.key, record.as_ref()?).ok();
         let (record, previous) = (decrypt(&change.record), decrypt(&change.previous));
@@ -99,7 +99,7 @@ impl Cipher {
         (record.is_some() || previous.is_some()).then_some(Change { revision, key, record, previous })
     }
 
-    /// The transaction is done, so only its reads can still fail.
+    /// Decrypts the results of a transaction. Its writes are already committed, so only reads report errors.
     fn decrypt_results(&self, ops: &[Op], results: &mut [OpResult]) -> Result<(), StoreError> {
         let if_possible = |path: &[u8], record: &mut Arc<Record>| {
             if let Ok(plain) = self.decrypt(path, record) {
@@ -145,7 +145,7 @@ impl EncryptedStore {
         Self { inner, cipher }
     }
 
-    /// Makes a key known. Keys are never forgotten, because the history may need them.
+    /// Adds a key. Keys are never removed, because old versions in the history may need them.
     pub fn add_key(&self, key: Key) {
         self.cipher.keys.write().add(key);
     }
@@ -158,7 +158,7 @@ impl EncryptedStore {
 
     /// The value of [`KEYRING`] that makes a key the current one, and hands it to those who have one of `others`.
     ///
-    /// Errors: there are no random numbers.
+    /// Errors: the system's random generator failed.
     pub fn encode_keyring(current: &Key, others: &[Key]) -> Result<Vec<u8>, StoreError> {
         Keyring::encode(current, others).map_err(|error| to_store_error(KEYRING, &error))
     }
@@ -176,7 +176,7 @@ impl EncryptedStore {
     /// Up to `limit` Secrets that are not encrypted with the key `id`: for each, the transaction that writes it again
     /// unless it has changed meanwhile.
     ///
-    /// Errors: one of them cannot be decrypted.
+    /// Errors: a Secret cannot be decrypted.
     pub fn plan_rewrites(&self, id: &str, limit: usize) -> Result<Vec<Txn>, StoreError> {
         let mut stale = Vec::new();
         self.inner.visit(SPACE, SECRETS, SECRETS_END, None, &mut |path, record| {

@@ -27,7 +27,7 @@ static VERBOSITY: AtomicUsize = AtomicUsize::new(1);
 
 /// Starts logging warnings and errors. Later calls do nothing.
 pub fn init() {
-    // If standard error is closed, its descriptor may later belong to a file with data.
+    // Do not log if standard error is closed, because a data file may later reuse its descriptor.
     if poll(libc::STDERR_FILENO, 0) & libc::POLLNVAL == 0 {
         let _ = tracing::subscriber::set_global_default(Logger { fd: libc::STDERR_FILENO, dropped: 0.into() });
     }

@@ -166,7 +166,7 @@ impl Change {
         eraftpb::ConfChange { change_type: kind, node_id: id.0, context: context.into(), ..Default::default() }
     }
 
-    /// The change in an entry of the log, whose bytes are those of [`Change::to_raft`].
+    /// Decodes a membership change from a log entry; the reverse of [`Change::to_raft`].
     pub(crate) fn decode(data: &[u8]) -> Result<Self, Malformed> {
         let change = WireChange::decode(data).map_err(|_| Malformed)?;
         let id = MemberId(change.member);
@@ -219,7 +219,7 @@ fn snapshot_from_wire(snapshot: WireSnapshot) -> Result<Snapshot, Malformed> {
     Ok(Snapshot { index: LogIndex(snapshot.index), term: Term(snapshot.term), membership })
 }
 
-/// The beginning of a snapshot's file.
+/// Encodes the metadata for the first page of a snapshot file.
 pub(crate) fn encode_snapshot(snapshot: &Snapshot) -> Vec<u8> {
     wire_snapshot(snapshot).encode_to_vec()
 }
@@ -288,7 +288,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
     ];
     let message = Message::decode(bytes).map_err(|_| Malformed)?;
     let kind = KINDS.into_iter().find(|kind| *kind as u32 == message.kind).ok_or(Malformed)?;
-    // Raft assumes these conditions, and ends the process if they do not hold.
+    // Reject missing entries and mismatched snapshots here, because the Raft library would panic on them.
     let proposes = matches!(kind, Kind::MsgPropose | Kind::MsgReadIndex | Kind::MsgReadIndexResp);
     if proposes && message.entries.is_empty() || (kind == Kind::MsgSnapshot) != message.snapshot.is_some() {
         return Err(Malformed);
@@ -300,7 +300,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
     for entry in message.entries {
         let entry_type = match entry.kind {
             0 => eraftpb::EntryType::EntryNormal,
-            // Raft's library decodes it again, and must not see malformed data.
+            // Validate the change now, because the Raft library's own decoder must not see malformed data.
             1 if Change::decode(&entry.data).is_ok() => eraftpb::EntryType::EntryConfChange,
             _ => return Err(Malformed),
         };
@@ -330,7 +330,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<(eraftpb::Message, Option<Snapshot>
     Ok((decoded, message.snapshot.map(snapshot_from_wire).transpose()?))
 }
 
-/// Whether some member could have sent these terms and indexes.
+/// Whether a message's terms and indexes are consistent and within bounds.
 fn has_possible_numbers(message: &Message, kind: eraftpb::MessageType) -> bool {
     use eraftpb::MessageType as Kind;
     let &Message { from, term, log_term, index, commit, reject_hint, request_snapshot, .. } = message;

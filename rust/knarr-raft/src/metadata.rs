@@ -11,6 +11,6 @@ pub struct Snapshot {
     pub index: LogIndex,
     /// That entry's term.
     pub term: Term,
-    /// The members at that entry; empty in files from versions with only one member.
+    /// The members at that entry; empty in the old single-member format.
     pub membership: Membership,
 }

@@ -33,7 +33,7 @@ pub(crate) fn count(payload_bytes: usize) -> usize {
     payload_bytes.div_ceil(PAYLOAD_BYTES).max(1)
 }
 
-/// The sectors of a batch.
+/// Splits a batch into sectors, each with a header and a checksum.
 pub(crate) fn seal(payload: &[u8], batch: u64, segment: u32) -> Vec<u8> {
     let sectors = count(payload.len());
     let mut out = vec![0; sectors * SECTOR_BYTES];

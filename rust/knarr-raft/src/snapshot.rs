@@ -47,7 +47,7 @@ pub struct SnapshotWriter<'a> {
 }
 
 impl<'a> SnapshotWriter<'a> {
-    /// Begins a file.
+    /// Creates the temporary file and writes the header page.
     pub fn new(disk: &'a dyn Disk, snapshot: &Snapshot) -> Result<Self, DiskError> {
         remove_leftover(disk, TEMPORARY)?;
         let file = disk.create(TEMPORARY, 0)?;
@@ -98,7 +98,7 @@ fn make_newest(disk: &dyn Disk, file: &str, index: u64) -> Result<(), DiskError>
     for old in disk.list()? {
         if index_of(&old).is_some_and(|found| found < index) {
             match disk.remove(&old) {
-                // One snapshot may be written while another one is received, and both remove older ones.
+                // Already removed: writing and receiving a snapshot can run concurrently, and both clean up.
                 Err(DiskError { kind: DiskErrorKind::NotFound, .. }) => {}
                 removed => removed?,
             }
@@ -176,7 +176,7 @@ pub struct ReceivedSnapshot {
     name: TemporaryFile,
 }
 
-/// Makes a received snapshot this member's own.
+/// Installs a received snapshot as this member's newest snapshot.
 pub(crate) fn install(disk: &dyn Disk, mut received: ReceivedSnapshot) -> Result<SnapshotFile, DiskError> {
     if let Some(name) = received.name.name.take() {
         make_newest(disk, &name, received.loaded.snapshot.index.0)?;

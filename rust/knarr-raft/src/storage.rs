@@ -1,5 +1,5 @@
-//! What Raft reads of its own log: the newest entries in memory, the first and last terms, and the snapshot that can be
-//! sent.
+//! The in-memory storage that the Raft library reads: the newest entries, their terms, and the metadata of the snapshot
+//! that can be sent.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -46,7 +46,7 @@ impl Tail {
         self.entries.extend(entries);
     }
 
-    /// Starts again after a snapshot.
+    /// Discards all entries, and continues the log after `snapshot`.
     pub fn restart(&mut self, snapshot: SnapshotMetadata) {
         self.entries.clear();
         self.bytes = 0;
@@ -122,8 +122,8 @@ impl Storage for Tail {
     }
 
     fn snapshot(&self, request: u64, to: u64) -> raft::Result<RaftSnapshot> {
-        // If a snapshot ends before the entries in memory, there would be a gap. A member that it does not contain
-        // would not accept it.
+        // Offer a snapshot only if it reaches the entries in memory and lists the receiver as a member. Otherwise it
+        // would leave a gap, or the receiver would reject it.
         let knows = |found: &SnapshotMetadata| {
             let conf = found.get_conf_state();
             conf.voters.iter().chain(&conf.learners).any(|id| *id == to)
@@ -152,7 +152,7 @@ pub(crate) fn conf_state(membership: &Membership) -> ConfState {
     ConfState { voters: membership.ids(true), learners: membership.ids(false), ..ConfState::default() }
 }
 
-/// The entries of the log after the snapshot.
+/// Builds the in-memory log from the entries after the snapshot.
 ///
 /// Errors: committed entries are missing.
 pub(crate) fn build_tail(hard: StoredHardState, entries: Vec<Entry>, snapshot: &Snapshot) -> Result<Tail, OpenError> {

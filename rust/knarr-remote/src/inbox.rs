@@ -19,7 +19,7 @@ type PendingChanges = BTreeMap<Key, Option<Value>>;
 
 #[derive(Default)]
 struct State {
-    /// None: the object was deleted.
+    /// The newest state of each changed object; None if it was deleted.
     pending: PendingChanges,
     /// The number of kinds whose first list is complete.
     listed: usize,
@@ -55,7 +55,7 @@ impl Inbox {
         self.state.lock().stopped
     }
 
-    /// Waits until this many kinds are listed.
+    /// Waits until `kinds` kinds have completed their first list.
     pub fn await_lists(&self, kinds: usize) {
         let mut state = self.state.lock();
         self.changed.wait_while(&mut state, |state| state.listed < kinds && !state.stopped);
@@ -88,7 +88,7 @@ struct ListState {
     objects: BTreeSet<Key>,
     /// The objects of the list that is being read.
     listing: BTreeSet<Key>,
-    /// Whether a list was complete.
+    /// Whether the first list has completed.
     synced: bool,
     /// The beginning of an event that is not complete yet.
     rest: Vec<u8>,
@@ -146,7 +146,7 @@ impl Receiver for KindReceiver {
         Ok(page)
     }
 
-    /// Objects that are no longer listed are gone.
+    /// Reports the objects that are missing from the new list as deleted.
     fn finish(&self, _revision: &str) {
         let mut known = self.known.lock();
         let listed = std::mem::take(&mut known.listing);

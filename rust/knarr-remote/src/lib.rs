@@ -30,7 +30,7 @@ use tracing::warn;
 
 use inbox::{Inbox, KindReceiver};
 
-/// Bindings that are sent at once.
+/// Maximum number of concurrent binding requests.
 const BINDINGS_MAX: usize = 100;
 /// Objects per list request.
 const PAGE: usize = 500;
@@ -38,10 +38,10 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before a server that cannot be reached is asked again.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const JSON: &str = "application/json";
-/// A Lease decides who leads, so terms have no number here.
+/// A placeholder term: a Lease elects the leader here, not Raft.
 const TERM: Term = Term(1);
 
-/// An API server. It is idle until `lead(true)`, but follows all changes.
+/// A remote API server. The scheduler follows all changes, but places pods only after `set_leading(true)`.
 pub struct RemoteCluster {
     client: Client,
     runtime: Handle,
@@ -124,7 +124,7 @@ impl Cluster for RemoteCluster {
             if !self.serves(&path) {
                 continue;
             }
-            // Pods that have ended use no resources.
+            // Skip terminated pods, because they use no resources.
             let running = "fieldSelector=status.phase%21%3DSucceeded%2Cstatus.phase%21%3DFailed";
             let follow = Follow {
                 path,

@@ -15,14 +15,14 @@ struct PendingProposal<R> {
     command: Vec<u8>,
     /// The bytes that count against the queue's limit; None for the member's own commands.
     bytes: Option<usize>,
-    /// None: nobody is waiting (compaction, expiry).
+    /// The waiting caller; None for compactions and lease expiries.
     reply: Option<R>,
     since: u64,
     /// Whether a leader may have received it.
     sent: bool,
 }
 
-/// The results since the last call.
+/// The timeouts and totals since the last [`Proposals::take_completions`].
 pub(crate) struct Completions<R> {
     pub answers: Vec<(R, StoreError)>,
     pub count: usize,
@@ -34,7 +34,7 @@ pub(crate) struct Proposals<R> {
     incarnation: u64,
     /// The last assigned sequence number.
     sequence: u64,
-    /// Ordered by sequence number, without gaps, up to `sequence`; None: settled.
+    /// One slot per sequence number, in order, up to `sequence`. Completed proposals are None.
     waiting: VecDeque<Option<PendingProposal<R>>>,
     /// The entry that is being filled.
     batch: Option<Batch>,
@@ -42,9 +42,9 @@ pub(crate) struct Proposals<R> {
     leader: Option<(Term, MemberId)>,
     /// The tick at which the pending proposals were last sent, or the oldest of them was applied.
     progressed_at: u64,
-    /// The number of entries so far.
+    /// The number of log entries proposed so far.
     pub entries: u64,
-    /// The number and size of the commands that were settled since the last [`Proposals::take_completions`].
+    /// The number and size of the commands completed since the last [`Proposals::take_completions`].
     count: usize,
     bytes: usize,
 }
@@ -75,7 +75,7 @@ impl<R> Proposals<R> {
         ProposalId { member: self.member, incarnation: self.incarnation, sequence }
     }
 
-    /// The range of sequence numbers from the oldest unsettled one.
+    /// The sequence numbers from the oldest pending proposal to the newest.
     pub fn pending_sequences(&self) -> impl Iterator<Item = u64> + use<R> {
         self.first_sequence()..=self.sequence
     }
@@ -108,7 +108,7 @@ impl<R> Proposals<R> {
         self.enqueue(group, now, command, bytes, reply);
     }
 
-    /// Adds a command of this member itself, which nobody waits for or counts.
+    /// Adds an internal command, which has no caller and does not count against the queue's limit.
     pub fn submit_own(&mut self, group: &mut Group, now: u64, command: Vec<u8>) {
         self.enqueue(group, now, command, None, None);
     }
@@ -133,7 +133,7 @@ impl<R> Proposals<R> {
         }
     }
 
-    /// Proposes again what may have been lost because of a new leader, or on the way to the leader.
+    /// Resends the pending proposals after a change of leader, or after [`RETRY_TICKS`] without progress.
     pub fn resend(&mut self, group: &mut Group, now: u64) {
         let leader = leader_of(group);
         let lost = !group.leads() && now - self.progressed_at >= RETRY_TICKS;
@@ -167,7 +167,7 @@ impl<R> Proposals<R> {
         self.flush(group);
     }
 
-    /// A proposal was applied. Returns its caller, if one is still waiting.
+    /// Marks a proposal as applied. Returns its caller, if it has one.
     pub fn complete(&mut self, now: u64, sequence: u64) -> Option<R> {
         let at = usize::try_from(sequence.checked_sub(self.first_sequence())?).ok()?;
         if at == 0 {
@@ -186,7 +186,7 @@ impl<R> Proposals<R> {
         }
     }
 
-    /// Gives up on proposals that have waited too long, and returns how much was settled since the last call.
+    /// Fails the proposals that timed out, and returns the totals completed since the last call.
     pub fn take_completions(&mut self, now: u64) -> Completions<R> {
         let mut answers = Vec::new();
         while let Some(Some(oldest)) = self.waiting.front()

@@ -11,11 +11,11 @@ use knarr_store::{Machine, run_sequentially};
 
 use crate::replica::{OpenError, restore};
 
-/// Far more ids than a cluster uses up by replacing members.
+/// The bound of the search for old member ids. It is far more than a cluster ever assigns.
 const MEMBER_IDS_MAX: u64 = 1 << 16;
 
-/// The founder, with the ids of the old group's members used up. The state remembers each member's last proposal, and
-/// would drop those of a new member with the same id as repetitions.
+/// Returns `founder` with the old group's member ids reserved. The state remembers each member's last proposal, and
+/// would drop the proposals of a new member with the same id as duplicates.
 fn with_old_ids_reserved(founder: &Identity, machine: &Machine) -> Identity {
     let mut founder = founder.clone();
     let highest = (1..MEMBER_IDS_MAX).rev().map(MemberId).find(|id| machine.incarnation(*id) > 0);

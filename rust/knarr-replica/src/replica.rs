@@ -81,9 +81,9 @@ pub enum FatalError {
 
 /// The results of [`Replica::process_ready`] for its driver.
 pub struct Output<R> {
-    /// Callers and their results. That of a read is [`CommandOutcome::Done`].
+    /// Callers and their results. A successful read yields [`CommandOutcome::Done`].
     pub answers: Vec<(R, Result<CommandOutcome, StoreError>)>,
-    /// The number of settled commands and their bytes, which no longer count as waiting.
+    /// The number and bytes of completed commands, which no longer count against the queue's limit.
     pub settled: (usize, usize),
     /// Whether entries were applied.
     pub applied: bool,
@@ -91,7 +91,7 @@ pub struct Output<R> {
     pub gap: bool,
 }
 
-/// The state of a member as the others see it.
+/// The state of one member, as this member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     pub member: Member,
@@ -102,8 +102,8 @@ pub struct MemberStatus {
     pub lag: Option<u64>,
 }
 
-/// A member may lag far behind after a start or a long time without a leader. It does not serve until it has caught up,
-/// so that clients use another member instead of waiting.
+/// The progress of catching up after a start or a long time without a leader. A member does not serve until it has
+/// caught up, so that clients use another member instead of waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum CatchUp {
     Due,
@@ -117,7 +117,7 @@ pub struct Replica<R> {
     machine: Arc<Machine>,
     options: Options,
     proposals: Proposals<R>,
-    /// A read without a caller is this member's own. It completes when the member has caught up.
+    /// Pending reads. A read without a caller is internal, and completes when this member has caught up.
     reads: Reads<Option<R>>,
     catching_up: CatchUp,
     /// The last tick with a known leader.
@@ -207,7 +207,7 @@ impl<R> Replica<R> {
         &self.group
     }
 
-    /// The group as of the last applied entry.
+    /// The membership as of the last applied entry.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         self.group.membership()
@@ -219,8 +219,8 @@ impl<R> Replica<R> {
         self.proposals.entries
     }
 
-    /// Adds an encoded command. Returns whether there is now so much that [`Replica::process_ready`] should be called
-    /// before adding more.
+    /// Queues an encoded command. Returns true if the batch is full, so that [`Replica::process_ready`] should be
+    /// called before adding more.
     #[must_use]
     pub fn submit(&mut self, command: Vec<u8>, reply: Option<R>) -> bool {
         self.unsynced += command.len();
@@ -313,15 +313,15 @@ impl<R> Replica<R> {
         }
     }
 
-    /// Promotes a member that has caught up to a voter.
+    /// Promotes a learner to voter once it has caught up.
     fn promote(&mut self) {
-        // A member that has no entries yet may need a long snapshot, however few entries there are.
+        // A learner without any entry has not caught up, however short the log: it may need a large snapshot.
         let last = self.group.last_index().0;
         let caught_up = |lag: u64| lag <= PROMOTION_LAG_MAX && lag < last;
         let near = |other: &MemberStatus| other.is_active && other.lag.is_some_and(caught_up);
         let learner = self.members().into_iter().find(|other| !other.member.voter && near(other));
         if let Some(learner) = learner {
-            // Dropped while another change is in progress; the next tick repeats it.
+            // Raft drops the proposal while another change is in progress; the next tick retries it.
             let _ = self.group.propose_change(&Change::Promote(learner.member.id));
         }
     }
@@ -362,7 +362,7 @@ impl<R> Replica<R> {
     fn run_round(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
         let mut output = Output { answers: Vec::new(), settled: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
-        // Applying this many bytes takes about as long as writing and reading a snapshot.
+        // Keep entries for absent members while replaying them is faster than sending a snapshot.
         self.group.set_retention_bytes(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
         loop {
             if self.catching_up == CatchUp::Due && self.group.leader().is_some() && !self.group.leads() {
@@ -405,7 +405,7 @@ impl<R> Replica<R> {
             for (context, index) in done.reads {
                 self.reads.confirm(context, index);
             }
-            // A new leader immediately gets everything that was waiting for one.
+            // If a new leader was elected, loop again to send it the waiting requests at once.
             if leader == self.group.leader() || self.group.leader().is_none() {
                 break;
             }
@@ -428,7 +428,7 @@ impl<R> Replica<R> {
         if level > known { Err(FatalError::Newer { level, known }) } else { Ok(()) }
     }
 
-    /// Whether something depends on ticks; false for a single member.
+    /// Whether the driver must call [`Replica::tick`]; false for an idle single member.
     #[must_use]
     pub fn needs_ticks(&self) -> bool {
         !self.membership().is_alone(self.group.identity().id) || !self.proposals.is_empty() || !self.reads.is_empty()
@@ -486,8 +486,8 @@ impl<R> Replica<R> {
         Some((snapshot, pin))
     }
 
-    /// The snapshot is durable, in a file of `bytes`. None: the disk has no space for it; the log continues as long as
-    /// it can, and the next one is due as usual.
+    /// Ends the snapshot in progress. `bytes` is the size of its durable file, or None if the disk was full. In that
+    /// case the log keeps growing, and the next snapshot is due as usual.
     pub fn end_snapshot(&mut self, snapshot: &Snapshot, pin: Pin, bytes: Option<u64>) -> Result<(), FatalError> {
         self.machine.unpin(pin);
         self.group.end_snapshot(bytes.map(|_| snapshot)).map_err(FatalError::Disk)?;

@@ -127,7 +127,7 @@ async fn run_until_stopped(mut stop: watch::Receiver<bool>, work: impl Future<Ou
 async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0u8; 4096];
     loop {
-        // If a client has gone, the next receive reports an error, which does not affect other clients.
+        // Ignore receive errors: they only report that an earlier client has gone.
         let Ok((length, from)) = socket.recv_from(&mut buffer).await else { continue };
         let client = shared.clients.read().get(from.ip());
         let Some(slot) = shared.queued.take(&client) else { continue };
@@ -136,7 +136,7 @@ async fn serve_datagrams(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
             let answer = shared.answer(&client, &query, Transport::Udp).await;
             drop(slot);
             if let Some(reply) = shared.complete(&client, answer, &query, Transport::Udp).await {
-                // The send buffer is shared too, and replies must not pile up behind a full one.
+                // Send without waiting, so that replies are dropped instead of piling up if the shared buffer is full.
                 drop(socket2::SockRef::from(&*socket).send_to(&reply, &from.into()));
             }
         });
@@ -160,7 +160,7 @@ async fn serve_streams(shared: Arc<Shared>, listener: TcpListener) {
 }
 
 async fn serve_stream(shared: &Shared, client: &Client, mut stream: TcpStream) -> io::Result<()> {
-    // Otherwise the kernel keeps megabytes for each client that does not read.
+    // Limit the send buffer, or the kernel would keep megabytes for each client that does not read.
     socket2::SockRef::from(&stream).set_send_buffer_size(MESSAGE_BYTES_MAX)?;
     loop {
         let query = timeout(STREAM_IDLE_TIMEOUT, read_message(&mut stream)).await??;
@@ -171,7 +171,7 @@ async fn serve_stream(shared: &Shared, client: &Client, mut stream: TcpStream) -
 }
 
 impl Shared {
-    /// A tenant has one query answered at a time, so its expensive ones delay mostly itself.
+    /// Answers from the index, one query per tenant at a time, so that slow queries mostly delay their own tenant.
     async fn answer(&self, client: &Client, query: &[u8], transport: Transport) -> Answer {
         let _turn = client.tenant.turn.lock().await;
         let (rotation, began) = (self.rotation.fetch_add(1, Ordering::Relaxed), Instant::now());
@@ -183,7 +183,7 @@ impl Shared {
         answer
     }
 
-    /// The response, for which the upstream servers may have to be asked.
+    /// Turns a local answer into the response, and asks the upstream servers if necessary.
     async fn complete(&self, client: &Client, answer: Answer, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         match answer {
             Answer::Reply(reply) => Some(reply),

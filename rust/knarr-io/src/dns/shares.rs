@@ -1,4 +1,4 @@
-//! The shares of the DNS server's clients. A client is an address, and a tenant is the pods of one namespace.
+//! Fair sharing of the DNS server among clients. A client is an address, and a tenant is the pods of one namespace.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 #[derive(Default)]
 pub(super) struct Tenant {
     namespace: Arc<str>,
-    /// Held while one of its queries is answered.
+    /// Held while a query of this tenant is being answered.
     pub turn: tokio::sync::Mutex<()>,
 }
 
@@ -39,7 +39,7 @@ impl Clients {
     }
 }
 
-/// Slots that clients share. A client gets one only while the free slots outnumber its own plus its tenant's. So a
+/// A pool of slots. A client gets a slot only while more are free than it and its tenant hold, added together. So a
 /// client holds at most a third, and a tenant half, of what the others leave free.
 #[derive(Clone)]
 pub(super) struct Pool(Arc<Mutex<Counts>>);

@@ -68,7 +68,7 @@ pub async fn run_route(context: Arc<Context>, to: MemberId, address: String, mut
                     refusal = read_refusal(&context, reader) => refusal,
                     never = log_recovery => never,
                 };
-                // A member that refuses this one closes each connection at once.
+                // Back off after short-lived connections, because a peer that rejects us closes them at once.
                 pause = if connected.elapsed() > PAUSE_MAX { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
                 std::io::Error::other(close_reason(refusal))
             }
@@ -111,7 +111,7 @@ async fn write_messages(writer: impl tokio::io::AsyncWrite + Unpin, messages: &m
     true
 }
 
-/// The other side sends nothing, except a reason when it closes the connection.
+/// Waits until the peer closes the connection, and returns its reason. The peer sends nothing else.
 async fn read_refusal(context: &Context, mut reader: impl AsyncRead + Unpin) -> Option<Refusal> {
     let Ok((frame::REFUSAL, body)) = frame::read(&mut reader).await else { return None };
     let refusal = Refusal::decode(body).ok()?;
@@ -155,7 +155,7 @@ pub async fn send_snapshot(
 async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dyn File>) -> std::io::Result<()> {
     let mut offset = 0;
     loop {
-        // Read the disk in another thread, because messages to other members share this one.
+        // Read on a blocking thread, because the current thread also sends the messages to other members.
         let read = move || {
             let mut data = vec![0; PIECE_BYTES];
             let count = file.read_at(offset, &mut data).map_err(std::io::Error::other)?;

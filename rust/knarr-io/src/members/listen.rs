@@ -43,9 +43,9 @@ async fn serve(context: Arc<Context>, open: OpenConnections, stream: TcpStream) 
     // when they disconnect later.
     let _ = stream.set_nodelay(true).and_then(|()| super::enable_keepalive(&stream));
     let greeted = timeout(HELLO_TIMEOUT, handshake(&context, &open, stream)).await;
-    // The caller is unknown, or it was rejected and has received the reason.
+    // Drop the connection if the caller could not be authenticated, or was rejected.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
-    // However the connection ends, it is no longer counted.
+    // Ignore the error: the connection must be unregistered however it ends.
     let _ = trust.run_while_trusted(receive_frames(&context, stream)).await;
     let last = {
         let mut open = open.lock();

@@ -54,7 +54,7 @@ fn enable_keepalive(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
 /// The settings for a member of a group with several members.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The member's name for users: the node's name.
+    /// The name of the member's node.
     pub name: String,
     /// The address at which it listens and the others reach it.
     pub address: SocketAddr,
@@ -141,7 +141,7 @@ impl Transport {
         Ok(Self { context, routes: BTreeMap::new(), addresses, runtime: Some(runtime) })
     }
 
-    /// The group has changed: connect to new members, and close the connections of removed ones.
+    /// Applies a new membership: connects to new members, and disconnects from removed members.
     pub fn update(&mut self, membership: &Membership) {
         if *self.context.membership.read() == *membership && !self.routes.is_empty() {
             return;
@@ -156,7 +156,7 @@ impl Transport {
         self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {
             Some(member) => self.addresses.resolve(member) == route.address,
-            // Keep a member that called and is newer than this membership.
+            // Keep the route to a caller that joined after this membership.
             None => !membership.was_removed(*id),
         });
         for member in &membership.members {
@@ -174,8 +174,8 @@ impl Transport {
         self.addresses.next_change(&self.context.membership.read())
     }
 
-    /// A member connected from `address`. A new member knows only the members at the start of the log, and must also
-    /// respond to a later leader.
+    /// Records a caller's address and opens a route to it. A new member knows only the founders, but must also be able
+    /// to respond to a leader that joined later.
     pub fn record_caller(&mut self, by: MemberId, address: &str) {
         if address.is_empty() {
             return;
@@ -226,7 +226,7 @@ impl Net for Transport {
 impl Drop for Transport {
     fn drop(&mut self) {
         if let Some(runtime) = self.runtime.take() {
-            // The address is free for the next store after this one is closed.
+            // Wait for the shutdown, so that the next store can bind the same address.
             runtime.shutdown_timeout(CLOSE_TIMEOUT);
         }
     }

@@ -71,7 +71,7 @@ impl TlsFiles {
         Ok(KeyMaterial { roots: Arc::new(roots), chain: chain_of(&self.certificate)?, key })
     }
 
-    /// Whether the files can be used. Errors say which one cannot.
+    /// Checks that the files are usable. The error names the file that is not.
     pub fn check(&self) -> Result<(), TlsError> {
         self.client_config().and(self.server_config()).map(|_| ())
     }
@@ -133,7 +133,7 @@ fn read_authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
 }
 
 impl Trust {
-    /// Call this before the handshake, so that a CA that is removed meanwhile ends the connection.
+    /// Reads the trusted CAs. Call it before the handshake, so that a CA removed meanwhile ends the connection.
     fn from_files(files: &TlsFiles) -> Self {
         Self::Authorities(files.ca.clone(), read_authorities(&files.ca).unwrap_or_default())
     }
@@ -165,7 +165,7 @@ impl Trust {
 
 /// The certificates with which this member connects and accepts.
 pub struct Credentials {
-    /// None: no encryption.
+    /// The current certificates; None disables TLS.
     pub current: Option<TlsFiles>,
     pub legacy: Option<TlsFiles>,
 }

@@ -26,7 +26,7 @@ use tokio::runtime::Handle;
 use super::{Cluster, ObjectHandler, SchedulerOptions, SchedulerThread, Setup, Write, binding};
 use crate::system::condvar::Condvar;
 
-/// Objects read from the store at once at the start.
+/// The page size of the initial load, in objects.
 const PAGE: usize = 1000;
 
 /// Binds many pods as the scheduler's user, after authorization. The term is the one in which the decision was made.
@@ -107,7 +107,7 @@ type PendingChanges = BTreeMap<Bytes, (Revision, Option<Arc<Record>>)>;
 /// Changes that the scheduler has not seen yet.
 #[derive(Default)]
 struct Feed {
-    /// The names that pods may have as their scheduler.
+    /// The values of `spec.schedulerName` that this scheduler handles.
     names: Vec<Str>,
     kinds: Vec<(Subject, Arc<KindEntry>)>,
     /// The revision of the initial read. Changes up to it are skipped.
@@ -235,7 +235,7 @@ impl Cluster for LocalCluster {
 }
 
 impl LocalCluster {
-    /// The request for a write, and the code if it succeeds. None: the server lacks the kind.
+    /// Builds the request for a write, with its expected status code. None if the kind is not served.
     fn request(&self, term: Term, write: Write) -> Option<(Request, u16)> {
         let options = Options { field_manager: Str::from("kube-scheduler"), term: Some(term), ..Options::default() };
         let request =

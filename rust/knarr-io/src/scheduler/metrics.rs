@@ -75,7 +75,7 @@ struct Attempts {
 /// Follows pods from their first attempt until they are bound or deleted.
 pub(super) struct Recorder {
     metrics: Arc<Metrics>,
-    /// By namespace and name.
+    /// The attempts of unbound pods, by namespace and name.
     pods: BTreeMap<(Str, Str), Attempts>,
 }
 

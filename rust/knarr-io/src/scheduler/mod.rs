@@ -38,7 +38,7 @@ const BATCH: usize = 256;
 const WRITES_MAX: usize = 2048;
 /// The timeout of an idle wait. A change, a new leader or a stop wakes the thread earlier.
 const SLEEP_MAX: Duration = Duration::from_secs(3600);
-/// The name in Events, whatever the profile.
+/// The reporting component in Events, for all profiles.
 const NAME: &str = "default-scheduler";
 
 /// The pause after a panic, so that a repeated one does not fill the log.
@@ -49,7 +49,7 @@ pub type ObjectHandler<'a> = &'a mut dyn FnMut(Subject, &str, &str, Option<&Valu
 
 /// An API server, as the scheduler sees it.
 pub trait Cluster: Send + Sync {
-    /// Passes on everything that exists, pods last. `take` continues from there.
+    /// Calls `each` for every existing object, pods last. `take` continues from there.
     fn load(&self, each: ObjectHandler<'_>);
 
     /// Passes on the changes since the last call. Waits for up to `limit` if there are none, or until the scheduler may
@@ -101,7 +101,7 @@ pub enum Write {
     },
 }
 
-/// How a scheduler runs.
+/// The dependencies and options of a scheduler thread.
 pub struct Setup {
     pub clock: Arc<dyn Clock>,
     /// Creates a random generator; one is needed whenever scheduling begins.
@@ -278,7 +278,7 @@ impl Driver {
         self.record_event(term, (namespace, name, uid), "Normal", "Scheduled", "Binding", &message);
     }
 
-    /// `reason` goes into the condition PodScheduled.
+    /// Preempts any victims, then records an Event and the PodScheduled condition with `reason`.
     fn report_unschedulable(&mut self, term: Term, why: Unschedulable, reason: &str) {
         let Unschedulable { namespace, name, uid, message, nominated, victims } = why;
         if !self.preempt(term, &uid, &victims) {
@@ -321,8 +321,8 @@ impl Driver {
         self.evict(term, victims, "preempting to accommodate a higher priority pod", event)
     }
 
-    /// Returns whether all evictions succeeded. After this returns, the change feed shows the pods as terminating, so
-    /// their resources are not used twice. event: its type, reason, action and message.
+    /// Evicts pods and returns whether all evictions succeeded. The feed then shows them as terminating, so their
+    /// resources are not used twice. `event` returns the Event's type, reason, action and message.
     fn evict(
         &self,
         term: Term,
@@ -396,7 +396,7 @@ impl Driver {
         self.write(term, Write::Event { namespace: namespace.clone(), event });
     }
 
-    /// Write something without waiting for the result.
+    /// Starts a write in the background. Drops it if [`WRITES_MAX`] writes are in flight.
     fn write(&self, term: Term, write: Write) {
         if self.writing.fetch_add(1, Ordering::AcqRel) >= WRITES_MAX {
             self.writing.fetch_sub(1, Ordering::AcqRel);
@@ -415,7 +415,7 @@ fn status_patch(namespace: &Str, name: &Str, uid: &str, status: Value) -> Write 
     Write::Status { namespace: namespace.clone(), name: name.clone(), patch }
 }
 
-/// A Binding of core v1.
+/// Builds the core/v1 Binding for an assignment.
 pub fn binding(assignment: &Assignment) -> Value {
     let Assignment { namespace, name, uid, node } = assignment.clone();
     let metadata = map([("name", name.into()), ("namespace", namespace.into()), ("uid", uid.into())]);

@@ -36,7 +36,7 @@ const DEFERRABLE_MAX: usize = 32;
 /// A command on its way to the log.
 pub(crate) struct Proposal {
     pub command: Vec<u8>,
-    /// None: nobody waits (compaction, expiry).
+    /// The waiting caller; None for compactions and lease expiries.
     pub reply: Option<Reply>,
     /// Whether the command may be delayed to share a sync with others.
     pub deferrable: bool,
@@ -56,11 +56,11 @@ pub(crate) struct Queue {
     pub closed: bool,
     /// A transfer of leadership was requested.
     pub hand_over: bool,
-    /// Somebody has requested a snapshot.
+    /// A snapshot was requested.
     pub snapshot: bool,
     /// History was compacted early, and may still be too large.
     pub history: bool,
-    /// Somebody has requested a new segment, and waits for its number.
+    /// A request for a new log segment. The channel receives the segment's number.
     pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
     /// A durable snapshot with its file size, so that the Raft thread can release the log. None: the disk is full.
     pub finished: Option<(Snapshot, Pin, Option<u64>)>,
@@ -150,7 +150,7 @@ pub(super) fn fatal(message: &str, error: &dyn std::fmt::Display) -> ! {
     std::process::abort();
 }
 
-/// What the Raft thread asks of the maintenance thread.
+/// A job that the Raft thread sends to the maintenance thread.
 pub(crate) enum Task {
     Snapshot(Snapshot, Pin),
     ShrinkHistory,
@@ -160,7 +160,7 @@ pub(crate) enum Task {
 pub(crate) struct Driver {
     pub shared: Arc<Shared>,
     pub replica: Replica<Reply>,
-    /// None: a store that cannot be a member of a larger group.
+    /// The connections to other members; None for a standalone store.
     pub members: Option<Transport>,
     pub tasks: std::sync::mpsc::Sender<Task>,
     /// When the last tick was due.
@@ -188,7 +188,7 @@ impl Driver {
                 acknowledgements.extend(self.handle_input(input));
             }
             for change in taken.changes {
-                // The caller checks the membership, and asks again.
+                // Ignore a failure: the caller polls the membership and retries.
                 let _ = self.replica.propose_change(&change);
             }
             if taken.hand_over {
@@ -282,7 +282,7 @@ impl Driver {
         std::mem::replace(&mut *queue, left)
     }
 
-    /// Processes what a connection received. Returns whom to notify after it has been processed.
+    /// Processes an event from a connection. For a snapshot, returns the channel that acknowledges it.
     fn handle_input(&mut self, input: Input) -> Option<oneshot::Sender<()>> {
         match input {
             // Invalid messages are treated like lost ones.
@@ -345,7 +345,7 @@ impl Driver {
         let standing = self.replica.standing();
         let leads = standing.leads && !self.shared.standing.borrow().leads;
         if leads {
-            // The keep-alives that the previous leader recorded are lost with it.
+            // A new leader resets all lease deadlines, because only its predecessor knew the keep-alives.
             self.shared.lessor.lock().restart(&self.shared.machine.leases(), self.shared.clock.now());
         }
         let changed = self.shared.standing.send_if_modified(|shown| {

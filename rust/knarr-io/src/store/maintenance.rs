@@ -102,8 +102,7 @@ impl Maintenance {
         let mut settled = [Revision(0); 2];
         for space in KeySpace::ALL {
             let samples = &mut samples[usize::from(space.number())];
-            // Records that were current at the last check are now some seconds old. Their superseded versions are
-            // packed.
+            // Pack the versions that were superseded before the last check, which was some seconds ago.
             settled[usize::from(space.number())] = samples.back().map_or(Revision(0), |(_, revision)| *revision);
             let current = self.shared.machine.revision(space);
             if samples.back().is_none_or(|(_, last)| *last != current) {
@@ -140,7 +139,7 @@ impl Maintenance {
         }
         std::thread::sleep(COMPACTION_PAUSE);
         self.shared.history_full.store(false, Ordering::SeqCst);
-        // An idle Raft thread would not look at the history again.
+        // Wake the Raft thread to check the history's size again; it would not do so while idle.
         self.shared.enqueue(|queue| queue.history |= due.iter().any(Option::is_some));
     }
 

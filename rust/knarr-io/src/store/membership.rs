@@ -11,7 +11,7 @@ use crate::store::LocalStore;
 
 /// The timeout for a change of members, including an election.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The interval for checking whether it has happened.
+/// The interval for polling whether a membership change is applied.
 const CHANGE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Why a change of members failed.
@@ -105,7 +105,7 @@ impl LocalStore {
     ) -> Result<MemberId, MembershipError> {
         let end = tokio::time::Instant::now() + CHANGE_TIMEOUT;
         while tokio::time::Instant::now() < end {
-            // This member's information may be outdated.
+            // Catch up with the leader first, because the local membership may be stale.
             self.barrier().await.map_err(MembershipError::Store)?;
             let membership = self.shared.group.lock().membership.clone();
             match wanted(&membership)? {

@@ -32,7 +32,7 @@ use crate::system::rng::SystemRng;
 /// Options for opening a store. The default is for servers; tests use other values to make rare events common.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// False: acknowledge writes before they are durable. Only for disposable clusters.
+    /// Whether writes are synced before they are acknowledged. Disable it only for disposable clusters.
     pub fsync: bool,
     /// Bytes of a log segment.
     pub segment_bytes: u64,
@@ -48,7 +48,7 @@ pub struct Options {
     pub audit: Duration,
     /// The highest feature level that this build understands.
     pub level: u32,
-    /// How the store takes part in a group of several members. None: it cannot.
+    /// The settings for a group of several members; None for a standalone store.
     pub member: Option<members::Options>,
     /// The progress that the directory must contain. None allows a new directory.
     pub checkpoint: Option<Checkpoint>,
@@ -172,7 +172,7 @@ impl LocalStore {
             stop: AtomicBool::new(false),
             open: AtomicBool::new(true),
             standing: watch::Sender::new(replica.standing()),
-            // Visible to callers that ask before the Raft thread has started.
+            // Fill in the status now, for callers that ask before the Raft thread has started.
             group: Mutex::new(GroupStatus {
                 membership: replica.membership().clone(),
                 members: replica.members(),
@@ -201,8 +201,8 @@ impl LocalStore {
             address_proposed_at: ticked,
         };
         let spawn = |name: &str, run: Box<dyn FnOnce() + Send>| {
-            // A panic there is a broken invariant. Without that thread nobody would get a response, so the whole
-            // process ends.
+            // Abort the process if either thread panics: an invariant is broken, and without the thread no request
+            // would get a response.
             std::thread::Builder::new().name(name.to_owned()).spawn(move || {
                 if std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).is_err() {
                     std::process::abort();
@@ -307,8 +307,7 @@ impl LocalStore {
         let shared = self.shared.clone();
         let (reply, answer) = oneshot::channel();
         let mut proposal = Some(Proposal { command, reply: Some(reply), deferrable });
-        // Usually this is queued before the future is first polled, so the Raft thread starts before the caller begins
-        // to wait.
+        // Try to enqueue now, before the future is polled, so that the Raft thread can start early.
         try_enqueue(&shared, &mut proposal);
         Box::pin(async move {
             while proposal.is_some() {
@@ -358,8 +357,8 @@ fn run_in_parallel(count: usize, work: &(dyn Fn(usize) + Sync)) {
     });
 }
 
-/// A single member may have a different name or address than before; the group records it. One of several keeps its
-/// name, and tells the others its address when it calls them.
+/// Records the new name or address of a single member. A member of a larger group must keep its name, and announces its
+/// address when it connects to the others.
 fn update_own_address(replica: &mut Replica<Reply>, member: &members::Options) -> Result<(), OpenError> {
     let address = member.address.to_string();
     let me = replica.group().identity().id;
@@ -451,7 +450,7 @@ impl Store for LocalStore {
             return Box::pin(std::future::ready(Err(StoreError::Closed)));
         }
         if shared.standing.borrow().alone {
-            // Everything that was acknowledged has already been applied here.
+            // A single member needs no ReadIndex: it has applied every acknowledged write.
             return Box::pin(std::future::ready(Ok(shared.machine.revision(KeySpace::Cluster))));
         }
         let (reply, answer) = oneshot::channel();

@@ -15,7 +15,7 @@ pub struct Condvar {
 #[derive(Default)]
 struct State {
     notifications: u64,
-    /// Without waiters, a notification needs no system call.
+    /// Lets `notify` skip the system call when no thread waits.
     has_waiters: bool,
 }
 
@@ -29,7 +29,7 @@ impl Condvar {
         }
     }
 
-    /// Returns whether it was notified in time.
+    /// Releases `guard` and waits for a notification. Returns false after the timeout `limit`.
     pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, limit: Duration) -> bool {
         let mut state = self.state();
         state.has_waiters = true;

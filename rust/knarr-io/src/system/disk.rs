@@ -13,7 +13,7 @@ use knarr_metrics::{Histogram, exponential_bounds, write_header};
 /// How many zero bytes are written at once.
 const ZEROS: usize = 1 << 20;
 
-/// etcd's buckets, and three finer ones.
+/// The buckets of the fsync histogram: etcd's, plus three finer buckets.
 const FSYNC_BOUNDS: [f64; 17] = exponential_bounds(0.000_125);
 static FSYNCS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(&FSYNC_BOUNDS));
 
@@ -24,7 +24,7 @@ pub fn write_fsync_metrics(out: &mut String) {
     FSYNCS.write(out, name, "");
 }
 
-/// A directory.
+/// A [`Disk`] backed by a real directory.
 #[derive(Clone, Debug)]
 pub struct DirectoryDisk {
     path: PathBuf,
@@ -92,7 +92,7 @@ impl File for RealFile {
     fn sync_data(&mut self) -> Result<(), DiskError> {
         let began = Instant::now();
         let synced = self.file.sync_data();
-        // No write waits for the sync of a snapshot.
+        // Measure only log segments, because no write waits for the sync of a snapshot.
         if self.name.ends_with(".seg") {
             FSYNCS.observe(began.elapsed().as_secs_f64());
         }

@@ -7,7 +7,7 @@ use knarr_base::{Rng, SeededRng};
 pub struct SystemRng(SeededRng);
 
 impl SystemRng {
-    /// Draws a seed.
+    /// Creates a generator with a random seed.
     #[must_use]
     pub fn new() -> Self {
         use std::hash::{BuildHasher, RandomState};
