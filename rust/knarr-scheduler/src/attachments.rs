@@ -1,4 +1,4 @@
-//! Which claims the pods on each node use, which volumes are attached there, and how many may be.
+//! Tracks the claims in use and the attached volumes of each node, and the node's attach limits.
 
 use knarr_value::{Str, Value};
 
@@ -15,7 +15,7 @@ pub type Attachment = (Str, Str);
 pub struct Attachments {
     /// The claims of the pods on each node, with the number of pods.
     claims: HashMap<Str, Multiset<ClaimName>>,
-    /// The pods with a node that use a claim.
+    /// The number of placed pods that use each claim.
     users: Multiset<ClaimName>,
     /// CSINode: the number of volumes that each driver can attach.
     limits: HashMap<Str, Vec<(Str, i64)>>,
@@ -43,7 +43,7 @@ impl Attachments {
         self.users.contains_key(claim)
     }
 
-    /// The current state of a CSINode; None: it is deleted.
+    /// Updates a node's attach limits from its CSINode, or removes them if `object` is None.
     pub fn put_limits(&mut self, node: &str, object: Option<&Value>) {
         let drivers = object.and_then(|object| object.path(&["spec", "drivers"])).and_then(Value::as_list);
         let limit = |driver: &Value| {
@@ -58,7 +58,7 @@ impl Attachments {
         }
     }
 
-    /// The current state of a VolumeAttachment; None: it is deleted.
+    /// Adds or updates a VolumeAttachment, or removes it if `object` is None.
     pub fn put_attachment(&mut self, name: &str, object: Option<&Value>) {
         if let Some((node, volume)) = self.attached.remove(name) {
             let there = self.by_node.entry(node).or_default();
@@ -72,8 +72,8 @@ impl Attachments {
         }
     }
 
-    /// Whether the drivers of these volumes can attach them to the node. of_claim, of_volume: what is attached for a
-    /// claim and for a PersistentVolume.
+    /// Whether attaching `wanted` keeps the node within its drivers' limits. `of_claim` and `of_volume` look up the
+    /// attachment of a claim and of a PersistentVolume.
     pub fn allow(
         &self,
         node: &str,

@@ -24,7 +24,7 @@ pub struct Budgets {
 }
 
 impl Budgets {
-    /// A PodDisruptionBudget in its current state; None: it was deleted.
+    /// Adds or updates a PodDisruptionBudget, or removes it if `object` is None.
     pub fn put(&mut self, namespace: &str, name: &str, object: Option<&Value>) {
         self.version += 1;
         let key = (Str::from(namespace), Str::from(name));

@@ -4,18 +4,18 @@ use knarr_value::Value;
 
 use crate::Scheduler;
 
-/// What an object means to the scheduler.
+/// A kind of object that the scheduler reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Subject {
     Node,
     Budget,
     Namespace,
-    /// Its pods are spread by default. The text is the kind.
+    /// A Service or controller, whose pods are spread by default. Holds the name of the kind.
     Owner(&'static str),
     StorageClass,
     Volume,
     Claim,
-    /// How many volumes a node may have.
+    /// CSINode, which holds a node's attach limits.
     VolumeLimits,
     VolumeAttachment,
     Driver,
@@ -54,7 +54,7 @@ pub fn subject_of(object: &Value) -> Option<Subject> {
     found.map(|(subject, ..)| *subject)
 }
 
-/// An object without a namespace is in the namespace default. Kinds without namespaces ignore it.
+/// Sets a missing namespace to `default`. Cluster-scoped kinds ignore the value.
 pub fn default_namespace(mut object: Value) -> Value {
     if object.str_at(&["metadata", "namespace"]).is_empty() {
         object.set_path(&["metadata", "namespace"], "default");
@@ -63,7 +63,7 @@ pub fn default_namespace(mut object: Value) -> Value {
 }
 
 impl Scheduler {
-    /// Process an object in its current state; None: it was deleted.
+    /// Adds or updates an object, or removes it if `object` is None.
     pub fn change(&mut self, subject: Subject, namespace: &str, name: &str, object: Option<&Value>) {
         match (subject, object) {
             (Subject::Pod, Some(object)) => self.put_pod(object),

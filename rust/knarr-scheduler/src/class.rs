@@ -23,7 +23,7 @@ use crate::profile::Profile;
 
 /// Number of cached classes.
 const CLASSES_MAX: usize = 1024;
-/// Nodes of all cached classes together. Each needs 8 bytes for its score: 128 MB.
+/// Maximum number of cached node scores across all classes: 128 MB at 8 bytes each.
 const SCORES_MAX: usize = 16 << 20;
 /// Number of classes that are cached however many nodes there are.
 const CLASSES_MIN: usize = 64;
@@ -34,14 +34,14 @@ pub struct Class {
     pub demands: Arc<Demands>,
     /// Nodes that pass the static filters.
     pub admitted: FixedBitSet,
-    /// By node: its stamp when this was computed, and the part of the score that depends on the load, or `place::FULL`.
+    /// For each node: the stamp at which it was scored, and its load-dependent score or `place::FULL`.
     pub scores: Vec<(u32, i32)>,
     pub losses: PreemptionCosts,
     version: u64,
     used: u64,
     /// Why no node was feasible.
     pub filter_failures: FailureCache,
-    /// Why nobody was evicted for a pod of some priority or a lower one.
+    /// Why preemption failed. An entry also applies to pods of lower priority.
     pub preemption_failures: FailureCache,
 }
 
@@ -50,7 +50,7 @@ pub struct Class {
 pub struct StateVersion {
     /// Counts changes that may make room for any pod.
     pub openings: u64,
-    /// The pod's relations to others (`Rules::serial`), and the changes that concern them.
+    /// The `Rules::serial` of the pod's inter-pod rules. `changes` counts the changes of their tallies.
     pub rules: u64,
     pub changes: u64,
 }
@@ -60,7 +60,7 @@ pub struct StateVersion {
 pub struct PreemptionCosts {
     /// The priority, and the version of the budgets.
     made_for: (i64, u64),
-    /// By node: its stamp at that time.
+    /// For each node: the stamp at which the cost was computed, and the cost.
     by_node: Vec<(u32, Option<PreemptionCost>)>,
 }
 
@@ -84,7 +84,7 @@ impl PreemptionCosts {
     }
 }
 
-/// Number of pods with different relations for which a class remembers a verdict.
+/// Maximum entries in a `FailureCache`. Each set of inter-pod rules takes one entry.
 const VERDICTS_MAX: usize = 256;
 
 /// Messages for pods that fit nowhere, so that equal pods are not examined again.
@@ -114,7 +114,7 @@ pub struct Classes {
 }
 
 impl Classes {
-    /// The class with these demands, up to date with the nodes.
+    /// Returns the class for these constraints, after applying recent node changes to it.
     pub fn get(&mut self, profile: &Profile, nodes: &Nodes, demands: &Arc<Demands>) -> &mut Class {
         self.uses += 1;
         let most = (SCORES_MAX / nodes.width().max(1)).clamp(CLASSES_MIN, CLASSES_MAX);

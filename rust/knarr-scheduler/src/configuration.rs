@@ -1,7 +1,7 @@
 //! KubeSchedulerConfiguration: profiles, weights and arguments of plugins.
 //!
-//! What knarr does not support is refused with the path of the field, so that no setting is ignored silently. Errors that
-//! kube-scheduler has, too, have its words. Source: `pkg/scheduler/apis/config` and `framework/runtime`, version v1.
+//! Unsupported settings are rejected with their field path, never ignored. Errors that kube-scheduler also reports use
+//! its wording. Source: `pkg/scheduler/apis/config` and `framework/runtime`, version v1.
 
 mod arguments;
 
@@ -11,13 +11,13 @@ use crate::problem::Problem;
 use crate::profile::{PLUGINS, Plugin, Profile};
 use crate::scheduler::Options;
 
-/// Two scores of 100 with this weight fit into 32 bits.
+/// Maximum plugin weight, chosen so that two weighted scores of 100 fit into 32 bits.
 const WEIGHT_MAX: i64 = 10_000_000;
 const PERCENT: &str = "not in valid range [0-100]";
 const API_VERSION: &str = "kubescheduler.config.k8s.io/v1";
 const KIND: &str = "KubeSchedulerConfiguration";
 
-/// A value with its path, and the problems found so far.
+/// A configuration value and its path, for error messages.
 struct Field<'v> {
     path: String,
     value: &'v Value,
@@ -36,7 +36,7 @@ impl<'v> Field<'v> {
         self.report(problems, format!("Invalid value: {}: {why}", String::from_utf8_lossy(&shown)));
     }
 
-    /// The fields of an object. Those that are not known are problems.
+    /// Returns the `known` fields of an object, and reports all others as problems.
     fn fields(&self, known: &[&str], problems: &mut Problems) -> Vec<Field<'v>> {
         let Some(map) = self.value.as_map() else {
             self.invalid(problems, "must be an object");
@@ -93,7 +93,7 @@ impl<'v> Field<'v> {
         }
     }
 
-    /// The position of the text in a list of possible ones.
+    /// Returns the index of this string in `supported`, or reports a problem.
     fn one_of(&self, supported: &[&str], problems: &mut Problems) -> Option<usize> {
         let text = self.text(problems);
         let found = supported.iter().position(|each| *each == text);
@@ -115,7 +115,7 @@ pub fn parse(text: &[u8]) -> Result<Options, Vec<Problem>> {
     }
 }
 
-/// How to schedule according to the configuration.
+/// Validates a parsed configuration and converts it to scheduler options.
 fn read(object: &Value) -> Result<Options, Vec<Problem>> {
     let problems = &mut Problems::new();
     let mut profiles: Vec<Profile> = Vec::new();
@@ -127,7 +127,7 @@ fn read(object: &Value) -> Result<Options, Vec<Problem>> {
                 field.invalid(problems, &format!("must be {API_VERSION}"));
             }
             "kind" if field.text(problems) != KIND => field.invalid(problems, &format!("must be {KIND}")),
-            // All plugins run in one thread; the number cannot change a decision.
+            // Validated but unused: all plugins run in one thread, and the value cannot change a decision.
             "parallelism" => {
                 field.number(1, i64::from(i32::MAX), "should be an integer value greater than zero", problems);
             }
@@ -211,7 +211,7 @@ fn plugins(field: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
     for (name, point) in POINTS {
         let Some(field) = fields.iter().find(|field| field.is(name)) else { continue };
         let lists = field.fields(&["enabled", "disabled"], problems);
-        // Plugins may be disabled to enable them again with another weight.
+        // Apply `disabled` first, so that a plugin can be re-enabled with another weight.
         for (list, enabled) in [("disabled", false), ("enabled", true)] {
             let items = lists.iter().find(|field| field.is(list)).map_or_else(Vec::new, |list| list.items(problems));
             for item in items {

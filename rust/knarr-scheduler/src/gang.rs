@@ -15,8 +15,8 @@ use crate::pod::gang::Gang;
 use crate::queue::Key;
 
 const SECOND: u64 = 1_000_000_000;
-/// The pause between two gangs that give their nodes back. By default, pods have 30 s to end, and others are tried again
-/// 10 s later at most, so the second gang may become complete with the nodes of the first.
+/// Minimum delay between the releases of two gangs. By default, pods terminate within 30 s and waiting pods are retried
+/// within another 10 s, so the second gang can complete on the nodes of the first.
 const PAUSE: u64 = 60 * SECOND;
 
 /// Namespace and group.
@@ -27,9 +27,9 @@ struct Members {
     keys: BTreeSet<Key>,
     /// How many of them are bound to a node.
     bound: usize,
-    /// By controller.
+    /// Pod counts by controller uid.
     runs: BTreeMap<Str, ControllerCounts>,
-    /// When they give their nodes back if the gang is still incomplete.
+    /// The deadline at which an incomplete gang releases its nodes.
     until: Option<Instant>,
 }
 
@@ -41,7 +41,7 @@ struct ControllerCounts {
 }
 
 impl Members {
-    /// A pod joins or leaves.
+    /// Updates the counts for a pod that joins or leaves the gang.
     fn count(&mut self, key: &Key, pod: &Pod, gang: &Gang, joins: bool) {
         let add = |count: &mut usize| *count = if joins { *count + 1 } else { *count - 1 };
         let run = self.runs.entry(gang.controller.clone()).or_default();
@@ -69,9 +69,9 @@ impl Members {
     }
 }
 
-/// The members of all gangs. A pod that has succeeded is no member, but counts for the others of its controller: if one of
-/// them is replaced late, it does not wait for pods that have done their work. A later Job with the same group starts
-/// anew. Failed pods do not count, because they are replaced.
+/// The members of all gangs. A succeeded pod is not a member, but counts towards the minimum while its controller has
+/// members, so a late replacement does not wait for finished pods. A later Job with the same group starts from zero.
+/// Failed pods do not count, because they are replaced.
 #[derive(Clone, Debug, Default)]
 pub struct Gangs {
     by_name: BTreeMap<GangKey, Members>,
@@ -85,7 +85,7 @@ fn gang_of(pod: &Pod) -> Option<(GangKey, &Gang)> {
 }
 
 impl Gangs {
-    /// A pod has changed. None: it did not exist, or no longer does.
+    /// Updates membership after a pod change. `before` is None for a new pod, `after` for a deleted pod.
     pub fn change(&mut self, key: &Key, before: Option<&Pod>, after: Option<&Pod>) {
         let (left, joined) = (before.and_then(gang_of), after.and_then(gang_of));
         if let (Some((name, gang)), Some(pod)) = (&left, before)
@@ -120,7 +120,7 @@ impl Gangs {
         self.by_name.get(name).map_or(0, |members| members.bound + members.succeeded())
     }
 
-    /// How many pods have succeeded, and count for the members.
+    /// The number of succeeded pods that count towards the gang's minimum.
     pub fn succeeded(&self, name: &GangKey) -> usize {
         self.by_name.get(name).map_or(0, Members::succeeded)
     }
@@ -143,7 +143,7 @@ impl Gangs {
         }
     }
 
-    /// A gang whose time is over.
+    /// Returns the next gang whose deadline has passed, and clears that deadline.
     pub fn pop_expired(&mut self, now: Instant) -> Option<GangKey> {
         let (_, name) = self.deadlines.first().filter(|(until, _)| *until <= now)?.clone();
         self.cancel_timeout(&name);
@@ -162,7 +162,7 @@ impl Gangs {
         }
     }
 
-    /// When `due` may next return a gang.
+    /// The earliest deadline of any gang.
     pub fn wakes_at(&self) -> Option<Instant> {
         self.deadlines.first().map(|(until, _)| *until)
     }

@@ -29,7 +29,7 @@ impl Images {
         self.by_name.get(name).map(|id| &self.all[*id as usize])
     }
 
-    /// The images of a node, from its status. Each name of an image counts. None: the node is gone.
+    /// Replaces a node's images with those in its status, indexed under every name. None clears them.
     pub fn put(&mut self, node: usize, images: Option<&Value>) {
         if self.on.len() <= node {
             self.on.resize_with(node + 1, Vec::new);
@@ -62,7 +62,7 @@ impl Images {
         self.on[node] = now;
     }
 
-    /// The number of an image. As in kube-scheduler, the first node that has it determines its size.
+    /// Returns an image's id, adding it if new. As in kube-scheduler, the first node to report it sets its size.
     fn id(&mut self, name: &str, bytes: i64) -> u32 {
         if let Some(id) = self.by_name.get(name) {
             return *id;

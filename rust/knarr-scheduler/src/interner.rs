@@ -6,7 +6,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 
-/// Unused values are dropped only above this number.
+/// Unused values are dropped only once the interner holds this many values.
 const SWEEP_MIN: usize = 1024;
 
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ impl<T> Default for Interner<T> {
 }
 
 impl<T: Eq + Hash> Interner<T> {
-    /// The copy that is kept of this value.
+    /// Returns the shared copy of this value.
     pub fn intern(&mut self, value: Arc<T>) -> Arc<T> {
         if let Some(known) = self.known.get(&*value) {
             return known.clone();

@@ -25,7 +25,7 @@ use crate::pod::Demands;
 use crate::pod::disks::Disk;
 use crate::queue::Key;
 
-/// A node, as far as volumes depend on it.
+/// The name and labels of a node, for matching volume affinity.
 #[derive(Clone, Copy, Debug)]
 pub struct Host<'a> {
     pub name: &'a Str,
@@ -64,15 +64,15 @@ pub struct Nodes {
     pub nonzero_milli_cpu: Vec<i64>,
     pub nonzero_memory: Vec<i64>,
     pub pods: Vec<i64>,
-    /// Different after each change of resources or pods, never 0.
+    /// A per-node counter that advances whenever resources or pods change. Never 0.
     pub stamp: Vec<u32>,
-    /// The pods that are counted there, with their priorities.
+    /// The pods on each node, with their priorities.
     pub residents: Vec<Vec<(i64, Key)>>,
     /// The host ports in use: number, protocol and address.
     pub ports: Vec<Multiset<(i64, Str, Str)>>,
     pub scalar: Vec<Vec<(Str, i64)>>,
     pub used_scalar: Vec<BTreeMap<Str, i64>>,
-    /// The disks that its pods mount without a claim.
+    /// The disks that each node's pods mount without a claim.
     pub disks: Vec<Multiset<Disk>>,
     pub images: Images,
     by_name: HashMap<Str, Ordinal>,
@@ -104,7 +104,7 @@ impl Nodes {
         Host { name: &self.name[at.index()], labels: &self.labels[at.index()] }
     }
 
-    /// Process a Node object in its current state. Returns whether the change may allow a waiting pod.
+    /// Adds or updates a node. Returns whether the change may make a waiting pod schedulable.
     pub fn put(&mut self, object: &Value) -> bool {
         let name = object.str_at(&["metadata", "name"]);
         let (at, new) = match self.ordinal(name) {

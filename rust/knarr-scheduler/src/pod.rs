@@ -21,14 +21,14 @@ use spread::{Constraint, NodeFilter};
 
 pub type FamilyId = usize;
 
-/// The most affinity terms, spread constraints and disks of one pod. Each is compared with all others.
+/// Maximum affinity terms, spread constraints or disks per pod. They are compared pairwise.
 pub const LIST_MAX: usize = 100;
 
 /// The condition of a pod that is about to be deleted, and its reason if the scheduler evicted it.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 pub const PREEMPTED: &str = "PreemptionByScheduler";
 
-/// Everything that determines where a pod may run. Two pods with equal demands are in the same class.
+/// Everything that determines where a pod may run. Pods with equal constraints are in the same class.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Default)]
 pub struct Demands {
     pub requests: Resources,
@@ -37,23 +37,23 @@ pub struct Demands {
     pub placement: Placement,
     pub preferred: Vec<(i64, Term)>,
     pub ports: Vec<HostPort>,
-    /// The nodes that can reach its bound volumes. Known only when the pod is scheduled, because it does not depend on the
-    /// pod alone.
+    /// The node affinities of the pod's bound volumes. Filled in at scheduling time, because they depend on other
+    /// objects.
     pub volumes: Vec<VolumeAffinity>,
-    /// Disks that it mounts without a claim.
+    /// Disks that the pod mounts without a claim.
     pub disks: Vec<Disk>,
-    /// The zones and regions of its volumes: (label, values). Known when the pod is scheduled, too.
+    /// The zones and regions of the pod's volumes, as (label, values). Filled in at scheduling time.
     pub zones: Vec<(Str, Vec<Str>)>,
-    /// It claims devices.
+    /// Whether the pod has `resourceClaims`.
     pub devices: bool,
 }
 
 /// The nodes that can access the volume of a bound claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum VolumeAffinity {
-    /// Those that match a term.
+    /// The nodes that match any of these terms.
     Terms(Vec<Term>),
-    /// None, because the volume does not exist.
+    /// No node, because the volume does not exist.
     Missing,
 }
 
@@ -62,7 +62,7 @@ pub enum VolumeAffinity {
 pub struct InterPodSpec {
     pub terms: Vec<AffinityTerm>,
     pub spread: Vec<Constraint>,
-    /// The nodes that the pod selects, for constraints that it has by default.
+    /// The nodes that the pod selects, used by the default spread constraints.
     pub among: NodeFilter,
     /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
     pub owner: Option<(Str, Str)>,
@@ -72,7 +72,7 @@ pub struct InterPodSpec {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodClaim {
     pub name: Str,
-    /// It is created for this pod, which must be its owner.
+    /// Whether the claim backs an ephemeral volume. The pod must then own it.
     pub ephemeral: bool,
 }
 
@@ -90,9 +90,9 @@ pub struct Pod {
     pub ended: bool,
     pub succeeded: bool,
     pub deleting: bool,
-    /// The scheduler has evicted it for another pod.
+    /// Whether the scheduler evicted this pod for another.
     pub preempted: bool,
-    /// Others may be evicted for it.
+    /// Whether this pod may preempt others.
     pub preempts: bool,
     /// The nominated node, where resources are being freed for it; empty if none.
     pub nominated: Str,
@@ -103,19 +103,19 @@ pub struct Pod {
     /// Names a list with more than [`LIST_MAX`] items. The list is read only in part, and the pod is not scheduled.
     pub overlong_list: Option<&'static str>,
     pub labels: Arc<Vec<(Str, Str)>>,
-    /// The claims of its volumes, each of them once.
+    /// The claims of the pod's volumes, without duplicates.
     pub claims: Vec<PodClaim>,
     pub demands: Arc<Demands>,
     pub ties: Arc<InterPodSpec>,
     /// The images of all its containers, with a tag.
     pub images: Arc<Vec<Str>>,
-    /// The pods that get nodes together with it.
+    /// The pod group that this pod is scheduled with.
     pub gang: Option<Gang>,
-    /// A DaemonSet controls it.
+    /// Whether a DaemonSet controls the pod.
     pub of_daemon_set: bool,
     /// The results of external plugins.
     pub opinions: Option<Arc<[PluginResult]>>,
-    /// The pods that have the same relations to others. The scheduler sets it.
+    /// The pod's family: the pods with the same namespace, labels and inter-pod terms. Set by the scheduler.
     pub family: FamilyId,
 }
 
@@ -200,7 +200,7 @@ fn is_preempted(object: &Value) -> bool {
     })
 }
 
-/// An ephemeral volume has a claim of the pod's own.
+/// Returns the pod's distinct claims. The claim of an ephemeral volume is named `<pod>-<volume>`.
 fn claims(pod: &str, spec: &Value) -> Vec<PodClaim> {
     let claim = |volume: &Value| match volume.str_at(&["persistentVolumeClaim", "claimName"]) {
         "" => volume
@@ -251,7 +251,7 @@ fn tagged(image: &str) -> Str {
     if has_tag { Str::from(image) } else { Str::from(format!("{image}:latest")) }
 }
 
-/// The value of a label. labels: sorted by key.
+/// Looks up a label. `labels` must be sorted by key.
 pub fn label<'a>(labels: &'a [(Str, Str)], key: &str) -> Option<&'a str> {
     labels.binary_search_by(|(each, _)| each.as_str().cmp(key)).ok().map(|at| labels[at].1.as_str())
 }

@@ -36,7 +36,7 @@ pub fn validate_pod(pod: &Value) -> Option<Problem> {
     })
 }
 
-/// path: of the container, or of the pod's spec.
+/// Returns the first invalid resource request of `holder`, the container or pod spec at `path`.
 fn validate_requests(holder: &Value, path: &dyn Display) -> Option<Problem> {
     let requests = holder.path(&["resources", "requests"])?.as_map()?;
     requests.iter().find_map(|(name, value)| {

@@ -57,7 +57,7 @@ pub static PLUGINS: [(Plugin, &str, i64); COUNT] = [
 /// A profile of KubeSchedulerConfiguration.
 #[derive(Clone, Debug)]
 pub struct Profile {
-    /// The pods that it is for (`spec.schedulerName`).
+    /// The `spec.schedulerName` that selects this profile.
     pub name: Str,
     /// Plugins that filter nodes, by their position in `PLUGINS`; for DefaultPreemption: whether pods are evicted.
     enabled: [bool; COUNT],

@@ -25,7 +25,7 @@ const SECOND: u64 = 1_000_000_000;
 const BACKOFF_INITIAL: u64 = SECOND;
 const BACKOFF_MAX: u64 = 10 * SECOND;
 const PARKED_MAX: u64 = 300 * SECOND;
-/// The pods of one namespace in one round.
+/// Maximum pods per namespace in one round.
 const ROUND_PODS: u64 = 16;
 
 /// `namespace/name`, shared by all references to the pod.
@@ -66,7 +66,7 @@ pub struct Queue {
     parked: BTreeMap<(Instant, u64), Key>,
     /// The next ticket of each priority and namespace. A ticket divided by [`ROUND_PODS`] is a round.
     tickets: HashMap<(i64, Str), u64>,
-    /// Namespaces take no turns.
+    /// Disables the round-robin between namespaces.
     pub is_fifo: bool,
     sequence: u64,
 }
@@ -120,7 +120,7 @@ impl Queue {
     pub fn next(&mut self, now: Instant) -> Option<Key> {
         self.wake(now);
         let (_, key) = self.active.pop_first()?;
-        // With more namespaces than pods, there is no backlog worth remembering.
+        // Reset the tickets once they outnumber the active pods: there is no backlog to share out.
         if self.tickets.len() > self.active.len() {
             self.tickets.clear();
         }
@@ -132,7 +132,7 @@ impl Queue {
         Some(key)
     }
 
-    /// The pod was tried together with another one: it waits as if `next` had returned it.
+    /// Parks a pod that was tried along with its gang, and counts the attempt as `next` does.
     pub fn hold(&mut self, key: &Key, now: Instant) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         match std::mem::replace(&mut waiting.state, State::Parked { since: now }) {
@@ -144,14 +144,14 @@ impl Queue {
         self.parked.insert((now, waiting.sequence), key.clone());
     }
 
-    /// No node fits: wait for a change.
+    /// Records when a parked pod failed to fit. Its back-off counts from then.
     pub fn park(&mut self, key: &Key, now: Instant) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.failed_at = now;
         }
     }
 
-    /// A pod had left the queue, but its binding failed: try again after a back-off.
+    /// Requeues a pod whose binding failed, with a back-off.
     pub fn put_back(&mut self, key: &Key, uid: &Str, priority: i64, now: Instant) {
         self.remove(key);
         self.sequence += 1;
@@ -163,21 +163,20 @@ impl Queue {
         self.release(key);
     }
 
-    /// Something changed that may allow parked pods to be scheduled: all of them return to the queue when their
-    /// back-off is over.
+    /// Moves all parked pods to the back-off queue, after a change that may make them schedulable.
     pub fn release_parked(&mut self) {
         for key in std::mem::take(&mut self.parked).into_values() {
             self.release(&key);
         }
     }
 
-    /// The same for some of them.
+    /// Moves the parked pods that `concerns` selects to the back-off queue.
     pub fn release_where(&mut self, concerns: impl Fn(&Key) -> bool) {
         let keys: Vec<Key> = self.parked.values().filter(|key| concerns(key)).cloned().collect();
         keys.iter().for_each(|key| self.release(key));
     }
 
-    /// The same for one pod, if it is parked.
+    /// Moves one pod to the back-off queue, if it is parked.
     pub fn release_one(&mut self, key: &Key) {
         if self.waiting.get(key).is_some_and(|waiting| matches!(waiting.state, State::Parked { .. })) {
             self.release(key);
@@ -242,7 +241,7 @@ impl Queue {
 
 /// The back-off of a pod after `attempts` failures, in ns.
 fn backoff(attempts: u32) -> u64 {
-    // The fifth one already reaches the maximum; a much larger shift would lose bits at the top.
+    // Cap the shift so that it cannot overflow. The fifth attempt already reaches the maximum.
     (BACKOFF_INITIAL << attempts.saturating_sub(1).min(4)).min(BACKOFF_MAX)
 }
 

@@ -1,4 +1,4 @@
-//! Relations between pods: which pods another one must be near to, away from or spread among, and where those are.
+//! Tracks where pods run, for inter-pod affinity, anti-affinity and topology spread.
 //!
 //! ```text
 //!   family    pods with the same namespace, labels and terms, and how many of them are on each node
@@ -32,7 +32,7 @@ use crate::{HashMap, HashSet};
 pub type TallyId = usize;
 type Labels = Vec<(Str, Str)>;
 
-/// Unused tallies are dropped only above this number.
+/// Tallies are never dropped as unused until there are more than this.
 const TALLIES_MIN: usize = 1024;
 
 /// The pods that a tally counts.
@@ -40,9 +40,9 @@ const TALLIES_MIN: usize = 1024;
 pub enum Pods {
     /// The pods that match all of these selectors.
     Selected(Arc<[PodSelector]>),
-    /// Those of a namespace that the selector matches. Pods that are being deleted do not count.
+    /// The pods of a namespace that match the selector, except terminating pods.
     Living(Str, LabelSelector),
-    /// Those with this term in their spec.
+    /// The pods that have this term in their spec.
     Having(AffinityTerm),
 }
 
@@ -58,7 +58,7 @@ pub struct Definition {
 }
 
 impl Definition {
-    /// Pods with this term, by the term's topology.
+    /// Defines a tally of the pods that have this term, grouped by its topology key.
     pub fn having(term: AffinityTerm) -> Self {
         Definition::by(term.topology.clone(), Pods::Having(term))
     }
@@ -79,7 +79,7 @@ pub struct SoftConstraint {
 /// The tallies that decide which nodes a family's next pod may use.
 #[derive(Debug, Default)]
 pub struct Rules {
-    /// Different for all rules that were ever made; 0 if there are none.
+    /// A unique id of this rule set; 0 if the set is empty.
     pub serial: u64,
     /// The node's domain must contain matching pods.
     pub affinity: Vec<TallyId>,
@@ -104,7 +104,7 @@ impl Rules {
 }
 
 impl Pods {
-    /// Whether a family is counted. of: the labels of its namespace.
+    /// Whether a family's pods are counted. `of` holds the labels of its namespace.
     fn contain(&self, family: &Identity, of: &[(Str, Str)]) -> bool {
         let labels = &*family.labels;
         match self {
@@ -121,20 +121,20 @@ impl Pods {
 /// The tallies by which nodes are scored for a family.
 #[derive(Debug, Default)]
 pub struct Preferences {
-    /// Each pod in the domain counts this much.
+    /// Tallies for affinity scoring, each with its weight per counted pod.
     pub weighted: Vec<(i64, TallyId)>,
     pub even: Vec<SoftConstraint>,
     /// Nodes without one of the topology labels are not scored.
     pub all_labels: bool,
 }
 
-/// When rules were made, and for which profile.
+/// The version and the profile for which cached rules were built.
 type CacheKey = (RulesVersion, Arc<Profile>);
 
 #[derive(Clone, Debug)]
 struct Family {
     pod: Arc<Identity>,
-    /// By node: pods that stay, pods that are being deleted.
+    /// Pod counts for each node: `[not terminating, terminating]`.
     places: HashMap<u32, [u32; 2]>,
     feeds: Vec<TallyId>,
     rules: Option<(CacheKey, Arc<Rules>)>,
@@ -146,8 +146,8 @@ struct Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RulesVersion {
     version: u64,
-    /// The last changes of the Services in the family's namespace, and of its pods' owner. Other owners come and go all the
-    /// time.
+    /// Change numbers of the namespace's Services and of the family's owner. Other owners change often, and must not
+    /// invalidate the rules.
     services: u64,
     owner: u64,
 }
@@ -170,7 +170,7 @@ struct NamespaceState {
     carried: HashMap<AffinityTerm, usize>,
     /// Selectors of Services and of the controllers of pods, by kind and name, and the number of their last change.
     selectors: HashMap<Str, HashMap<Str, (u64, LabelSelector)>>,
-    /// The last change of a Service.
+    /// The value of `selector_changes` when a Service's selector last changed.
     services: u64,
 }
 
@@ -182,14 +182,14 @@ struct TallyEntry {
     families: HashSet<FamilyId>,
 }
 
-/// Families and tallies.
+/// All pod families, and the tallies that count them by topology domain.
 #[derive(Clone, Debug, Default)]
 pub struct Relations {
     families: Vec<Family>,
     free: Vec<FamilyId>,
     by_identity: HashMap<Arc<Identity>, FamilyId>,
     spaces: HashMap<Str, NamespaceState>,
-    /// What concerns several namespaces.
+    /// The tallies and terms that span several namespaces.
     anywhere: NamespaceState,
     tallies: Vec<TallyEntry>,
     by_definition: HashMap<Arc<Definition>, TallyId>,
@@ -200,9 +200,9 @@ pub struct Relations {
     selector_changes: u64,
     /// The number of rules made so far.
     made: u64,
-    /// Pods that failed, for which a newly counted pod may make a difference.
+    /// Unschedulable pods to retry, because a tally that they wait on has changed.
     pub woken: Vec<Key>,
-    /// Pods are moved only to see what would happen.
+    /// Set during trial placements, which are undone and must not wake waiting pods.
     pub is_simulating: bool,
 }
 
@@ -271,7 +271,7 @@ impl Relations {
         self.free.push(id);
     }
 
-    /// A pod came to a node (`sign` 1) or left it (-1).
+    /// Updates the tallies for a pod that is added to a node (`sign` 1) or removed (-1).
     pub fn count(&mut self, nodes: &Nodes, id: FamilyId, at: Ordinal, deleting: bool, sign: i64) {
         let family = &mut self.families[id];
         if !self.is_simulating {
@@ -312,7 +312,7 @@ impl Relations {
         (tally, &self.columns[tally.column])
     }
 
-    /// The tally with this definition. A new one counts nothing before it is refreshed.
+    /// Finds or creates the tally with this definition. A new tally is empty until it is refreshed.
     pub fn tally_of(&mut self, definition: Definition) -> TallyId {
         if let Some(id) = self.by_definition.get(&definition) {
             return *id;
@@ -370,7 +370,7 @@ impl Relations {
         self.spaces.get(namespace).map_or(&[], |space| &space.labels[..])
     }
 
-    /// The selector of a Service or controller. None: there is none (any more).
+    /// Sets the selector of a Service or controller. None removes it.
     pub fn put_selector(&mut self, namespace: &str, kind: &str, name: &str, selector: Option<LabelSelector>) {
         let space = self.spaces.entry(Str::from(namespace)).or_default();
         let of_kind = space.selectors.entry(Str::from(kind)).or_default();
@@ -397,7 +397,7 @@ impl Relations {
         of_kind.into_iter().flat_map(HashMap::values).map(|(_, selector)| selector)
     }
 
-    /// The labels of a namespace have changed.
+    /// Updates a namespace's labels. Drops all tallies if the labels changed and the namespace has pods.
     pub fn put_namespace(&mut self, name: &str, labels: Labels) {
         let space = self.spaces.entry(Str::from(name)).or_default();
         if space.labels != labels {
@@ -413,7 +413,7 @@ impl Relations {
         rules.tallies().map(|tally| self.tallies[tally].tally.changes).fold(0, u64::wrapping_add)
     }
 
-    /// Wake this pod when a pod is counted that may help it.
+    /// Registers a pod to be retried when one of its affinity or spread tallies grows.
     pub fn await_change(&mut self, rules: &Rules, key: &Key) {
         for tally in rules.affinity.iter().chain(&rules.spread) {
             self.tallies[*tally].tally.waiting.insert(key.clone());

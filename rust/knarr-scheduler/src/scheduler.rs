@@ -30,7 +30,7 @@ pub use explanation::{Explanation, NodeResult};
 use place::Scratch;
 use preempt::{Nomination, PreemptionResult};
 
-/// How to schedule.
+/// The scheduler's configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
     /// The profiles, with distinct names. Pods that name none of them are counted, but not scheduled.
@@ -43,7 +43,7 @@ impl Default for Options {
     }
 }
 
-/// A pod gets a node. Its resources are already counted there.
+/// The assignment of a pod to a node, on which its resources are already counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     pub namespace: Str,
@@ -52,7 +52,7 @@ pub struct Assignment {
     pub node: Str,
 }
 
-/// There is no node for this pod now. message: kube-scheduler's, with the number of nodes per reason.
+/// A pod that fits on no node. `message` counts the nodes per reason, in kube-scheduler's format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unschedulable {
     pub namespace: Str,
@@ -109,7 +109,7 @@ pub struct Scheduler {
     ties: Interner<InterPodSpec>,
     images: Interner<Vec<Str>>,
     budgets: Budgets,
-    /// Pods without a node, for which resources are reserved on one.
+    /// Unbound pods that have resources reserved on a nominated node.
     nominated: BTreeMap<Key, Nomination>,
     /// The nominated pods by priority.
     ranks: BTreeSet<(i64, Key)>,
@@ -118,16 +118,16 @@ pub struct Scheduler {
     binding: HashMap<Key, Binding>,
     /// Claims, volumes or nodes have changed since `binding` was last checked.
     claims_changed: bool,
-    /// No pod in `binding` runs out of time before this.
+    /// A lower bound on the deadlines in `binding`.
     binding_due: Option<Instant>,
-    /// More volumes can be created than when pods were last tried.
+    /// Whether storage capacity has grown since pods were last tried.
     capacity_grew: bool,
     rng: Box<dyn Rng>,
     /// Where the next search starts, so that all nodes get their turn.
     start: usize,
     /// Counts changes that may allow a pod that did not fit before: changed nodes, deleted pods.
     openings: u64,
-    /// The pods on each node that is not known here now. They are counted when it appears.
+    /// Pods on unknown nodes, by node name. They are counted once their node appears.
     absent: BTreeMap<Str, BTreeSet<Key>>,
     scratch: Scratch,
     /// A pod whose decision must be explained, and the explanation.
@@ -143,7 +143,7 @@ struct Entry {
 }
 
 impl Scheduler {
-    /// rng: breaks ties among nodes of the same score.
+    /// Creates an empty scheduler. `rng` breaks ties between nodes with equal scores.
     pub fn new(options: Options, rng: Box<dyn Rng>) -> Self {
         Scheduler {
             profiles: options.profiles.into_iter().map(|each| (Arc::new(each), Classes::default())).collect(),
@@ -176,12 +176,12 @@ impl Scheduler {
         &self.state.nodes
     }
 
-    /// Pods that wait for a node.
+    /// The number of pods that wait for a node.
     pub fn waiting(&self) -> usize {
         self.queue.len()
     }
 
-    /// The waiting pods that are ready to be tried, that back off, and that wait for a change.
+    /// The numbers of ready, backing-off and parked pods.
     pub fn pending(&self) -> [usize; 3] {
         self.queue.lengths()
     }
@@ -195,7 +195,7 @@ impl Scheduler {
         [self.queue.wakes_at(), self.gangs.wakes_at(), self.binding_due].into_iter().flatten().min()
     }
 
-    /// Process a Node object in its current state.
+    /// Adds or updates a node.
     pub fn put_node(&mut self, object: &Value) {
         let name = object.str_at(&["metadata", "name"]);
         let new = self.state.nodes.ordinal(name).is_none();
@@ -209,7 +209,7 @@ impl Scheduler {
         }
     }
 
-    /// A node was deleted. Its pods stay known, and are counted again if it returns.
+    /// Removes a node. Its pods stay known, and are counted again if it returns.
     pub fn remove_node(&mut self, name: &str) {
         let Some(at) = self.state.nodes.ordinal(name) else { return };
         for (_, key) in std::mem::take(&mut self.state.nodes.residents[at.index()]) {
@@ -226,27 +226,27 @@ impl Scheduler {
         self.openings += 1;
     }
 
-    /// A change of claims, volumes or storage classes, or of what is attached to nodes.
+    /// Applies a change of claims, volumes, storage classes or attachments, and retries parked pods.
     pub fn change_volumes(&mut self, change: impl FnOnce(&mut Volumes)) {
         change(&mut self.state.volumes);
         self.claims_changed = true;
         self.release_parked();
     }
 
-    /// A PodDisruptionBudget in its current state; None: it was deleted.
+    /// Adds or updates a PodDisruptionBudget, or removes it if `object` is None.
     pub fn put_budget(&mut self, namespace: &str, name: &str, object: Option<&Value>) {
         self.budgets.put(namespace, name, object);
     }
 
-    /// A Namespace in its current state; None: it was deleted.
+    /// Updates a Namespace's labels, or clears them if `object` is None.
     pub fn put_namespace(&mut self, name: &str, object: Option<&Value>) {
         let labels = labels_of(object.and_then(|object| object.path(&["metadata", "labels"])));
         self.state.relations.put_namespace(name, labels);
         self.wake();
     }
 
-    /// A Service, ReplicationController, ReplicaSet or StatefulSet in its current state; None: it was deleted. Its pods
-    /// are spread by default.
+    /// Updates the selector of a Service, ReplicationController, ReplicaSet or StatefulSet, for default topology
+    /// spreading. Removes it if `object` is None.
     pub fn put_owner(&mut self, kind: &str, namespace: &str, name: &str, object: Option<&Value>) {
         let selector = object.and_then(|object| object.path(&["spec", "selector"])).filter(|value| !value.is_null());
         let selector = selector.and_then(|selector| match kind {
@@ -256,12 +256,12 @@ impl Scheduler {
         self.state.relations.put_selector(namespace, kind, name, selector);
     }
 
-    /// Process a Pod object in its current state.
+    /// Adds or updates a pod from its API object.
     pub fn put_pod(&mut self, object: &Value) {
         self.put(Pod::of(object));
     }
 
-    /// The same for a pod that was read already.
+    /// Adds or updates a parsed pod.
     pub fn put(&mut self, mut pod: Pod) {
         pod.demands = self.demands.intern(pod.demands);
         pod.labels = self.labels.intern(pod.labels);
@@ -338,7 +338,7 @@ impl Scheduler {
         self.state.relations.leave(entry.pod.family);
     }
 
-    /// The binding of an assignment was refused. Release its resources and try again later.
+    /// Undoes an assignment whose binding failed, and retries the pod later.
     pub fn forget(&mut self, assignment: &Assignment, now: Instant) {
         let key = key_of(&assignment.namespace, &assignment.name);
         let binding = self.cancel_binding(&key);
@@ -356,7 +356,7 @@ impl Scheduler {
         }
     }
 
-    /// A pod loses its node before it was bound there, and is tried again after a back-off.
+    /// Takes an unbound pod off its assumed node, and retries it after a back-off.
     fn requeue(&mut self, key: &Key, now: Instant) {
         self.cancel_binding(key);
         let Some(entry) = self.pods.get_mut(key) else { return };
@@ -369,7 +369,7 @@ impl Scheduler {
         self.queue.put_back(key, &pod.uid, pod.priority, now);
     }
 
-    /// A decision could not be carried out: try all pods without a node again.
+    /// Retries all parked pods. Called when a decision could not be carried out.
     pub fn retry_unschedulable(&mut self) {
         self.release_parked();
     }
@@ -379,7 +379,7 @@ impl Scheduler {
         self.schedule_observed(now, limit, &mut |_, _| {})
     }
 
-    /// The same. After the search for each pod or gang, `searched` gets its scheduler's name and the outcomes.
+    /// Like `schedule`, but calls `searched` with the scheduler name and the outcomes after each pod or gang.
     pub fn schedule_observed(
         &mut self,
         now: Instant,
@@ -470,7 +470,7 @@ impl Scheduler {
         self.profiles.iter().position(|(profile, _)| profile.name == pod.scheduler)
     }
 
-    /// What the filters check for a pod. Errors: why no node is possible now.
+    /// Builds the input of the filters for a pod. Fails with the reason if the pod cannot run on any node yet.
     fn request_of(&mut self, pod: &Pod) -> Result<Request, String> {
         let State { profile, nodes, relations, volumes } = &mut self.state;
         if let Some(list) = pod.overlong_list {
@@ -519,7 +519,7 @@ impl Scheduler {
         }
     }
 
-    /// A node has appeared: count the pods on it that are known already.
+    /// Adds the already known pods of a new node to its load.
     fn count_absent(&mut self, name: &str) {
         for key in self.absent.remove(name).unwrap_or_default() {
             if let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) {

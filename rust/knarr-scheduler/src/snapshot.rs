@@ -26,7 +26,7 @@ const PAUSE_NS: u64 = 10_000_000_000;
 pub struct Snapshot {
     seed: u64,
     scheduler: Scheduler,
-    /// Pods that have no node. They are not in the scheduler's queue, but wait for the next `decide_waiting`.
+    /// Pods without a node. They stay outside the scheduler's queue until they are passed to `decide`.
     waiting: Vec<Pod>,
     /// The scheduler before the first decision.
     origin: Option<Box<Scheduler>>,
@@ -34,7 +34,7 @@ pub struct Snapshot {
     decided: Vec<Vec<Pod>>,
 }
 
-/// What was decided about some pods, which are numbered in the order in which they were given.
+/// The results of one `decide` call, indexed by each pod's position in the input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decisions {
     /// The nodes, by their position in `Snapshot::nodes`.
@@ -64,7 +64,7 @@ impl Snapshot {
         Snapshot { seed, scheduler, waiting: Vec::new(), origin: None, decided: Vec::new() }
     }
 
-    /// A copy. Decisions there change nothing here.
+    /// Returns an independent copy, without the history of decisions.
     #[must_use]
     pub fn fork(&self) -> Self {
         let scheduler = self.scheduler.fork(Box::new(SeededRng::new(self.seed)));
@@ -83,7 +83,7 @@ impl Snapshot {
         &self.waiting
     }
 
-    /// The first ones that wait, in the order of the last call of `waiting`.
+    /// Returns the first `count` waiting pods, as sorted by the last call of `waiting`.
     pub fn first_waiting(&self, count: usize) -> Vec<Pod> {
         self.waiting.iter().take(count).cloned().collect()
     }
@@ -108,8 +108,8 @@ impl Snapshot {
         self.scheduler.change(subject, text("namespace"), text("name"), Some(object));
     }
 
-    /// The pods of a node need another one, except those of DaemonSets. gone: the node is removed; otherwise it is
-    /// cordoned. Returns whether there is such a node.
+    /// Cordons a node and moves its pods, except DaemonSet pods, to the waiting list. With `gone`, also removes the
+    /// node. Returns whether the node existed.
     pub fn drain(&mut self, node: &str, gone: bool) -> bool {
         let known = !node.is_empty() && self.scheduler.nodes().ordinal(node).is_some();
         if known {
@@ -122,7 +122,7 @@ impl Snapshot {
         known
     }
 
-    /// Finds nodes for pods. Errors: nothing was decided.
+    /// Finds nodes for pods. Fails without changing anything if a pod's name is already in use.
     pub fn decide(&mut self, pods: Vec<Pod>) -> Result<Decisions, DuplicatePod> {
         let pods: Vec<Pod> = pods.into_iter().map(|pod| self.default_scheduler_name(pod)).collect();
         let mut names = HashSet::default();
@@ -142,7 +142,7 @@ impl Snapshot {
         Ok(decisions)
     }
 
-    /// What the last decision about a pod was based on. None: nothing was decided about it.
+    /// Explains the last decision about a pod by replaying the history. None if there was no such decision.
     pub fn explain(&self, namespace: &str, name: &str) -> Option<Explanation> {
         let is_it = |pod: &Pod| pod.namespace == namespace && pod.name == name;
         let last = self.decided.iter().rposition(|pods| pods.iter().any(is_it))?;
@@ -154,7 +154,7 @@ impl Snapshot {
         again.account()
     }
 
-    /// Pods without a scheduler's name belong to the first profile, as the API server's default is.
+    /// Assigns a pod without a scheduler name to the first profile, in place of the API server's defaulting.
     fn default_scheduler_name(&self, mut pod: Pod) -> Pod {
         if pod.scheduler.is_empty() {
             pod.scheduler = self.scheduler.default_profile();
@@ -172,7 +172,7 @@ impl Snapshot {
     }
 }
 
-/// Schedules until no pod gets a node any more. Those without one leave the scheduler again.
+/// Schedules until no more pods can be placed, then removes the unplaced pods from the scheduler.
 fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
     let mut decisions = Decisions { nodes: vec![None; pods.len()], ..Decisions::default() };
     let mut position: HashMap<(Str, Str), usize> = HashMap::default();
@@ -204,7 +204,7 @@ fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
     decisions
 }
 
-/// Returns whether other pods may fit now.
+/// Records an outcome and evicts its victims. Returns whether other pods may fit now.
 fn record_outcome(
     scheduler: &mut Scheduler,
     position: &HashMap<(Str, Str), usize>,

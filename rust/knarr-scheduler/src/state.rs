@@ -1,4 +1,4 @@
-//! What a decision reads, and what a pod on a node changes: the load of nodes, relations between pods, volumes.
+//! The cluster state that scheduling reads and updates: node load, relations between pods, and volumes.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub struct Request {
     pub attaches: Vec<Attachment>,
     /// Claims that no other pod may use.
     pub exclusive: Vec<ClaimName>,
-    /// Claims that get their volumes together with the node.
+    /// Unbound claims, whose volumes are chosen together with the node.
     pub unbound: Vec<ClaimName>,
     pub opinions: Option<Arc<[PluginResult]>>,
 }
@@ -45,7 +45,7 @@ impl Request {
         !self.attaches.is_empty() || !self.exclusive.is_empty() || !self.unbound.is_empty() || self.opinions.is_some()
     }
 
-    /// The plugin that refuses a node.
+    /// The first external plugin that rejects the node.
     pub fn refusal(&self, at: Ordinal) -> Option<&PluginResult> {
         self.opinions.as_ref()?.iter().find(|opinion| !opinion.admits(at))
     }

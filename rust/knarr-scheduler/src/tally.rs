@@ -1,4 +1,4 @@
-//! The number of certain pods in each topology domain, and the nodes in domains with too many of them.
+//! Counts matching pods per topology domain, and marks the nodes in domains that exceed a bound.
 //!
 //! ```text
 //!   zone     a  b  c          bound 1: zone b has more
@@ -30,13 +30,13 @@ impl NodeFilter {
     }
 }
 
-/// How unequal the domains may be.
+/// The skew limit of a topology spread constraint.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Skew {
     pub max: i64,
-    /// The new pod itself is counted.
+    /// Whether the incoming pod matches the constraint's own selector.
     pub own: bool,
-    /// With fewer domains, the emptiest one counts as empty.
+    /// `minDomains`: with fewer eligible domains, the lowest count is treated as 0.
     pub domains_min: i64,
 }
 
@@ -48,7 +48,7 @@ pub struct Tally {
     skew: Option<Skew>,
     /// Pods that are being deleted do not count.
     pub living: bool,
-    /// None: all nodes.
+    /// The nodes whose pods are counted; None means all nodes.
     eligible: Option<FixedBitSet>,
     counts: Vec<i64>,
     pub total: i64,
@@ -76,7 +76,7 @@ impl Tally {
         self.version == nodes.version()
     }
 
-    /// Counts everything again. column: up to date. pods: (node, how many).
+    /// Recounts from scratch. `column` must be current, and `pods` yields (node, pod count).
     pub fn rebuild(&mut self, nodes: &Nodes, column: &Column, pods: impl Iterator<Item = (u32, i64)>) {
         self.counts.clear();
         self.counts.resize(column.members.len(), 0);
@@ -116,7 +116,7 @@ impl Tally {
         self.changes += 1;
     }
 
-    /// Pods came to a node, or left it. column, nodes: as of the last rebuild.
+    /// Adds `pods`, which may be negative, to a node's domain. `column` must be unchanged since the last rebuild.
     pub fn add(&mut self, column: &Column, node: usize, pods: i64) {
         let Some(domain) = self.domain(column, node) else { return };
         let before = self.counts[domain];
@@ -161,7 +161,7 @@ impl Tally {
         if now < self.lowest {
             self.lowest = now;
         }
-        // One of the domains has `now` pods, so this ends there at the latest.
+        // The loop ends at `now` at the latest, because this domain has that count.
         while !self.domains_with.contains_key(&self.lowest) {
             self.lowest += 1;
         }
@@ -174,7 +174,7 @@ impl Tally {
         })
     }
 
-    /// Updates the bits of a domain whose count was over the bound, or not.
+    /// Updates `over` for a domain's nodes. `was` says whether the domain exceeded the bound before.
     fn mark(&mut self, column: &Column, domain: usize, was: bool) {
         let over = self.counts[domain] > self.bound;
         if over != was {

@@ -33,7 +33,7 @@ const ONE_POD: &str = "ReadWriteOncePod";
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeRequirements {
     pub reaches: Vec<VolumeAffinity>,
-    /// Claims that get their volumes together with the node, in the order in which they choose.
+    /// Unbound claims, in the order in which their volumes are chosen.
     pub unbound: Vec<ClaimName>,
     /// The zones and regions of the volumes: (label, values).
     pub zones: Vec<(Str, Vec<Str>)>,
@@ -62,7 +62,7 @@ pub struct Volumes {
 }
 
 impl Volumes {
-    /// The current state of a PersistentVolumeClaim; None: it is deleted.
+    /// Adds or updates a PersistentVolumeClaim, or removes it if `object` is None.
     pub fn put_claim(&mut self, namespace: &str, name: &str, object: Option<&Value>) {
         let key = (Str::from(namespace), Str::from(name));
         let before = self.claims.remove(&key);
@@ -71,7 +71,7 @@ impl Volumes {
         self.claims.insert(key, claim);
     }
 
-    /// The current state of a PersistentVolume; None: it is deleted.
+    /// Adds or updates a PersistentVolume, or removes it if `object` is None.
     pub fn put_volume(&mut self, name: &str, object: Option<&Value>) {
         let before = self.take_volume(name);
         let Some(mut volume) = object.map(|object| Volume::of(name, object)) else { return };
@@ -102,7 +102,7 @@ impl Volumes {
         Some(volume)
     }
 
-    /// The current state of a StorageClass; None: it is deleted.
+    /// Adds or updates a StorageClass, or removes it if `object` is None.
     pub fn put_class(&mut self, name: &str, object: Option<&Value>) {
         match object {
             Some(object) => self.classes.insert(Str::from(name), Class::of(object)),
@@ -110,7 +110,7 @@ impl Volumes {
         };
     }
 
-    /// The current state of a CSIDriver; None: it is deleted. Returns whether more volumes can be created now.
+    /// Updates a CSIDriver; None removes it. Returns whether more volumes can be created now.
     pub fn put_driver(&mut self, name: &str, object: Option<&Value>) -> bool {
         if object.and_then(|object| object.path(&["spec", "storageCapacity"])?.as_bool()) == Some(true) {
             self.publishing.insert(Str::from(name));
@@ -119,7 +119,7 @@ impl Volumes {
         self.publishing.remove(name)
     }
 
-    /// The current state of a CSIStorageCapacity; None: it is deleted. Returns whether more volumes can be created now.
+    /// Updates a CSIStorageCapacity; None removes it. Returns whether more volumes can be created now.
     pub fn put_capacity(&mut self, namespace: &str, name: &str, object: Option<&Value>) -> bool {
         let key = Str::from(format!("{namespace}/{name}"));
         let before = self.capacities.remove(&key);
@@ -166,7 +166,7 @@ impl Volumes {
         Ok(needs)
     }
 
-    /// The pod's claims, in its order. Errors: why it cannot use one of them.
+    /// Returns the pod's claims in spec order. Fails with the reason if a claim is missing or unusable.
     fn usable_claims(&self, pod: &Pod) -> Result<Vec<&Claim>, String> {
         let find = |used: &PodClaim| self.claims.get(&(pod.namespace.clone(), used.name.clone()));
         if let Some(used) = pod.claims.iter().find(|used| !used.ephemeral && find(used).is_none()) {

@@ -7,7 +7,7 @@
 //!                                                      {app=web} Pending -           1
 //! ```
 //!
-//! The records in a group hold its interned texts. When the last record leaves, the group is removed.
+//! A group's interned texts are kept alive by its records, so it is removed with its last record.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

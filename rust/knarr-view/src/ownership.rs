@@ -7,7 +7,7 @@
 //!   `foregroundDeletion`), also when one of their dependents has gone;
 //! - deleted objects that have dependents.
 //!
-//! The views are locked one at a time, so a result may already be outdated. Then the next change leads to a new one.
+//! The views are locked one at a time, so a result may be stale. The next change then corrects it.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -107,7 +107,7 @@ impl Ownership {
         }
     }
 
-    /// The changed objects of one kind since the last call that must be checked.
+    /// Returns the uids to check because of this kind's changes since the last call.
     pub fn take(&self, number: usize) -> BTreeSet<Uid> {
         let Some(member) = self.members.get(number).and_then(Option::as_ref) else { return BTreeSet::new() };
         let mut told = BTreeSet::new();

@@ -29,7 +29,7 @@ const IDENTITY_SLOTS: usize = 4;
 struct Node {
     slot: Option<usize>,
     fields: Vec<(Box<[u8]>, Node)>,
-    /// Applied to every element; the largest number counts.
+    /// The paths below `[max]`. They are applied to every element, and the largest value wins.
     max: Option<Box<Node>>,
     /// The `[member=value]` filters, each with the paths below it.
     items: Vec<(Box<[u8]>, Box<str>, Node)>,
@@ -45,7 +45,7 @@ pub struct Projection {
 /// What happened to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// It was in a list, ADDED, or MODIFIED: this is its current state.
+    /// The object was listed, added or modified.
     Put,
     Deleted,
     Bookmark,
@@ -102,7 +102,7 @@ impl FieldRanges {
 }
 
 impl Projection {
-    /// paths: as declared; duplicates share a slot. Errors: a path is invalid.
+    /// Compiles the field paths; duplicates share a slot. Fails if a path is invalid.
     pub fn new(paths: &[&str]) -> Result<Self, Error> {
         let mut projection = Self { root: Node::default(), paths: Vec::new() };
         for path in ["metadata.labels", "metadata.ownerReferences"].iter().chain(paths) {

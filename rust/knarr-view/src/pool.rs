@@ -7,7 +7,7 @@ use std::hash::BuildHasher;
 use crate::scan::{Cursor, text_of, unescape};
 use crate::uid::Uid;
 
-/// The number of a text in a pool; equal texts have equal atoms. 0 means absent.
+/// The id of a text in a pool; equal texts have equal atoms. 0 means absent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct Atom(pub u32);
 
@@ -32,7 +32,7 @@ pub struct Owner {
     pub controller: bool,
 }
 
-/// All records with the same text share the parsed form; pods of one ReplicaSet have the same list of owners.
+/// The parsed form of a text, shared by all records with that text, such as the pods of a ReplicaSet.
 #[derive(Debug)]
 enum Parsed {
     Labels(Box<Labels>),
@@ -157,7 +157,7 @@ impl Pool {
     }
 }
 
-/// Pairs of a JSON object of strings.
+/// Parses a JSON object of strings into sorted pairs. Returns no pairs if it is malformed.
 pub(crate) fn parse_labels(text: &[u8]) -> Box<Labels> {
     let mut pairs: Vec<(Box<str>, Box<str>)> = Vec::new();
     let outcome = Cursor::new(text).for_each_member(|key, at| {

@@ -12,6 +12,6 @@ pub struct Record {
     pub revision: u64,
     /// The first two are always labels and owners, then the declared fields in order.
     pub slots: Box<[Atom]>,
-    /// The last list that contained it; objects that are missing in the newest list are gone.
+    /// The list generation in which the object was last seen. Finishing a newer list removes the record.
     pub(crate) list_generation: u32,
 }

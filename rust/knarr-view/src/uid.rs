@@ -13,7 +13,7 @@ impl Uid {
         Self::parse_uuid(text.as_bytes()).map_or_else(|| Self::Other(text.into()), Self::Uuid)
     }
 
-    /// 8-4-4-4-12 lower-case hexadecimal digits; otherwise the text could not be restored exactly.
+    /// Parses only the lower-case 8-4-4-4-12 form, because other spellings would not round-trip.
     fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
         if text.len() != 36 {
             return None;

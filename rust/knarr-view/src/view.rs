@@ -57,7 +57,7 @@ pub struct View {
     by_uid: HashTable<u32>,
     by_owner: Map<Uid, Ids>,
     by_namespace: Map<Atom, Ids>,
-    /// Filled only if declared: "key=value" to ids.
+    /// Maps "key=value" to record ids. None unless the label index is enabled.
     by_label: Option<Map<Box<str>, Ids>>,
     /// By namespace, objects without a controller; filled if labels are indexed.
     orphans: Map<Atom, Ids>,
@@ -113,7 +113,7 @@ impl View {
         self.projection.clone()
     }
 
-    /// The newest applied revision; that of a list counts when it is complete.
+    /// The newest applied revision. A list's own revision is applied when the list finishes.
     pub fn revision(&self) -> u64 {
         self.revision
     }
@@ -239,7 +239,7 @@ impl View {
 
     /// Records with this controller that do not match the selector.
     pub fn controlled_not_matching(&self, uid: &Uid, selector: &Selector) -> Vec<&Record> {
-        // Usually there are none, and the groups show this without checking each record.
+        // Fast path: usually all records match, which the groups show without visiting each record.
         if let Some(counts) = self.counts.first()
             && counts.groups(uid).all(|group| selector.matches(self.pool.labels(group.labels)))
         {

@@ -18,7 +18,7 @@ const PATH_BYTES_MAX: usize = 128;
 pub struct ChangedFields(Arc<[Str]>);
 
 impl ChangedFields {
-    /// text: dotted paths, separated by commas. Errors: the reason, for the client.
+    /// Parses comma-separated dotted paths. The error is a message for the client.
     pub fn parse(text: &str) -> Result<Self, String> {
         let paths: Arc<[Str]> = text.split(',').take(FIELDS_MAX + 1).map(Str::from).collect();
         if paths.len() > FIELDS_MAX {
@@ -62,7 +62,7 @@ impl Comparison {
     }
 }
 
-/// None for a large object, because writes wait while it is parsed. Its changes are all delivered.
+/// Parses a record. Returns None if it is large, since parsing blocks writes; the change is then delivered.
 fn parsed(record: &Record) -> Option<Value> {
     let is_small = record.value.len() <= INLINE_BYTES_MAX;
     is_small.then(|| stored::to_value(&record.value, record.mod_revision.0).ok()).flatten()

@@ -37,7 +37,7 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Equal selections have equal texts.
+    /// Returns a string key that is equal for equal selections.
     pub fn identity(&self) -> String {
         format!(
             "{}\0{}\0{}\0{}\0{}",
@@ -114,7 +114,7 @@ pub(crate) struct Key<'a> {
 }
 
 impl<'a> Key<'a> {
-    /// `<namespace>/<name>`: the text after the resource's prefix.
+    /// Parses `<namespace>/<name>` or `<name>`, the part of a key after the resource's prefix.
     pub fn parse(rest: &'a [u8]) -> Self {
         let text = std::str::from_utf8(rest).unwrap_or("");
         let (namespace, name) = text.split_once('/').unwrap_or(("", text));
@@ -128,10 +128,10 @@ pub(crate) struct Slot {
     pub waker: Option<Waker>,
     /// The second of the hub's clock in which the stream ends.
     pub deadline: u32,
-    /// The same for all watches of a connection. It decides in which second of a minute they get bookmarks.
+    /// Selects the second in which bookmarks are sent. Equal for all watches of a connection.
     pub turn: u32,
     pub owner: u32,
-    /// The next second in which the watcher needs something.
+    /// The second of the watcher's next bookmark or timeout.
     pub next: u32,
     pub taken: bool,
     pub bookmarks: bool,
@@ -140,7 +140,7 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
-    /// Sets `next` to the first second after `now` with a bookmark or with the end.
+    /// Sets `next` to the first second after `now` in which a bookmark or the timeout is due.
     pub fn set_next(&mut self, now: u32, bookmark_seconds: u32) {
         self.next = self.deadline.max(now + 1);
         if self.bookmarks {
@@ -218,7 +218,7 @@ impl Class {
         }
     }
 
-    /// For a narrow class, a field and the value that all its objects have in it.
+    /// The field and value that the selection requires, if the class is indexed by name or by field.
     pub fn required_field<'a>(&'a self, indexed: &'a [Str]) -> Option<(&'a str, &'a str)> {
         match &self.home {
             IndexKey::Name(name) => Some((NAME, name)),
@@ -345,7 +345,7 @@ impl Classes {
         self.slab[id as usize].as_deref_mut().expect("a watcher's class lives as long as the watcher")
     }
 
-    /// The slot of a watcher, which may no longer exist, and neither may its class.
+    /// Returns a watcher's slot, or None if the watcher or its class is gone.
     pub fn slot(&mut self, (class, slot): WatcherId) -> Option<&mut Slot> {
         self.slab.get_mut(class as usize)?.as_mut()?.slots.get_mut(slot as usize).filter(|slot| slot.taken)
     }
@@ -436,7 +436,7 @@ impl Classes {
                 }
             }
         }
-        // Both states of an object usually belong to the same classes.
+        // Remove duplicates: the old and the new state usually match the same classes.
         found[before..].sort_unstable();
         found.dedup();
     }

@@ -1,4 +1,4 @@
-//! Watches of objects that must be converted before they can be encoded, which takes time: a webhook does it.
+//! Converts watched objects asynchronously, through a webhook, before they are encoded.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -20,7 +20,7 @@ pub struct Change {
 
 pub type ConvertedEvent = (Kind, Arc<Record>);
 
-/// The results are in the order of the changes; None: the watch does not show this one. Errors: the watch's last frame.
+/// One result per change, in order; None if the watch filters it out. The error is the watch's final frame.
 pub type ConversionResult = Result<Vec<Option<ConvertedEvent>>, Bytes>;
 
 /// Converts the objects of one watch, and selects them afterwards.
@@ -32,7 +32,7 @@ pub trait Convert: Send + Sync {
 pub(crate) struct Conversion {
     by: Arc<dyn Convert>,
     running: Option<BoxFuture<ConversionResult>>,
-    /// One for each pending event, in their order.
+    /// The result for each pending event, in the same order.
     done: Vec<Option<ConvertedEvent>>,
 }
 
@@ -41,7 +41,7 @@ impl Conversion {
         Self { by, running: None, done: Vec::new() }
     }
 
-    /// The result for the last pending event. It must then be removed.
+    /// Polls the result for the last event in `pending`. Once it is ready, the caller must pop that event.
     pub fn poll(
         &mut self,
         pending: &[(Arc<Entry>, Kind)],

@@ -9,7 +9,7 @@ use knarr_base::BoxFuture;
 /// Encodes some events, and returns their frames.
 pub type EncodeJob = Box<dyn FnOnce() -> Vec<Bytes> + Send>;
 
-/// Runs a job on another thread. None: it failed, and the watch ends.
+/// Runs a job on another thread. Yields None if the job failed, which ends the watch.
 pub type Worker = Arc<dyn Fn(EncodeJob) -> BoxFuture<Option<Vec<Bytes>>> + Send + Sync>;
 
 /// A job in progress, and then its frames.
@@ -18,7 +18,7 @@ pub(crate) enum Encoding {
     Done(std::vec::IntoIter<Bytes>),
 }
 
-/// The job's frames are lost.
+/// An encoding job failed, and its frames are lost.
 pub(crate) struct EncodeError;
 
 impl Encoding {

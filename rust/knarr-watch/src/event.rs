@@ -34,7 +34,7 @@ pub struct HubEvent<'a> {
     pub previous: Option<&'a Arc<Record>>,
     /// The change's revision, which becomes the resourceVersion, also for a deletion.
     pub revision: Revision,
-    /// `Expired` only.
+    /// The oldest available revision. Set only for `Expired`.
     pub oldest: Revision,
 }
 
@@ -60,9 +60,9 @@ pub(crate) struct Entry {
     pub key: Bytes,
     pub record: Option<Arc<Record>>,
     pub previous: Option<Arc<Record>>,
-    /// Nanoseconds of the hub's clock when it arrived.
+    /// The change's arrival time, in nanoseconds of the hub's clock.
     pub at: u64,
-    /// The first fields that a watcher asked about, and whether they changed. Thousands of resuming agents ask the same.
+    /// Caches the first `ChangedFields` comparison, which thousands of resuming agents would repeat.
     pub compared: OnceLock<Box<(ChangedFields, bool)>>,
     frames: OnceLock<Box<Frame>>,
 }

@@ -64,17 +64,17 @@ pub(crate) struct Shared {
     /// Starts as the value in `limits`, and follows the store's quota.
     ring_bytes_max: AtomicUsize,
     wakes: WakeQueue,
-    /// The rings contain every change up to here.
+    /// The revision up to which all changes have reached the rings.
     seen: AtomicU64,
     resources: RwLock<Resources>,
-    /// A request gets this if its resource was removed meanwhile.
+    /// A placeholder for requests whose resource has been unregistered.
     gone: Arc<Resource>,
 }
 
 #[derive(Default)]
 struct Resources {
     by_prefix: HashMap<Bytes, ResourceId>,
-    /// By id. None: removed.
+    /// Indexed by `ResourceId`. None marks an unregistered resource.
     all: Vec<Option<Arc<Resource>>>,
 }
 
@@ -83,7 +83,7 @@ pub(crate) struct Resource {
     pub prefix: Bytes,
     pub state: Mutex<State>,
     encoders: RwLock<Vec<(u64, Encoder)>>,
-    /// The last bookmark, because most bookmarks of a tick are the same.
+    /// Caches the last bookmark frame, because most bookmarks of a tick are identical.
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
     /// Held while older changes are read.
     history_lock: Mutex<()>,
@@ -99,7 +99,7 @@ pub(crate) struct State {
     pub bookmarked: Revision,
     index: Option<Index>,
     candidates: Vec<u32>,
-    /// No more changes will arrive, so a new watch ends immediately.
+    /// Set once the resource is unregistered. New watches then end immediately.
     pub forgotten: bool,
 }
 
@@ -114,7 +114,7 @@ impl Hub {
             wakes: WakeQueue::default(),
             seen: AtomicU64::new(0),
             resources: RwLock::default(),
-            // A floor above every revision: it never claims to know what has changed.
+            // The floor is above every revision, so the placeholder's ring never answers a query.
             gone: Arc::new(Resource::new(Bytes::new(), &[], Revision(u64::MAX), true)),
         });
         store.subscribe(Arc::clone(&shared) as Arc<dyn Sink>);
@@ -176,7 +176,7 @@ impl Hub {
             index.change(key, Some(record), None);
             true
         });
-        // If the store cannot be read, lists do not work either.
+        // Go without the index if the store is unreadable. Lists fail in that case anyway.
         resource.state.lock().index = visited.is_ok().then_some(index);
     }
 
@@ -192,7 +192,7 @@ impl Hub {
     ) -> Option<(Revision, Vec<Bytes>)> {
         let resource = self.shared.resource(resource);
         for _ in 0..SELECT_TRIES {
-            // Read first, because the index already contains every change up to it, and may contain later ones.
+            // Read the revision before the index, so that the index has at least all changes up to that revision.
             let seen = self.shared.seen();
             if seen >= at_least {
                 let state = resource.state.lock();
@@ -240,7 +240,7 @@ impl Hub {
     /// are complete. None for the keys if the ring does not reach back far enough.
     pub fn changed_keys(&self, resource: ResourceId, from: Revision) -> (Revision, Option<Vec<Bytes>>) {
         let resource = self.shared.resource(resource);
-        // Read first, because the ring already contains every change up to it.
+        // Read the revision before the ring, so that the ring has all changes up to that revision.
         let seen = self.shared.seen();
         let state = resource.state.lock();
         (seen, state.ring.since(from).map(|since| since.map(|(_, entry)| entry.key.clone()).collect()))
@@ -280,8 +280,8 @@ impl Hub {
         self.shared.wakes.add(due.into_iter().map(|(_, sleeper)| sleeper));
     }
 
-    /// Wakes watchers in portions while it runs, so that other requests need not wait for thousands of them. The owner
-    /// of the threads runs one; without it, all are woken at once.
+    /// Wakes watchers in batches, so that other requests need not wait for thousands of them. The server runs this as a
+    /// single task; without it, all watchers are woken at once.
     pub async fn pace(&self) {
         self.shared.wakes.pace().await;
     }
@@ -302,7 +302,7 @@ impl Hub {
         });
     }
 
-    /// Calls `visit` with the watchers of every resource. It collects the wakers of those that have something to do.
+    /// Calls `visit` with each resource's locked state, then wakes the watchers that `visit` collected.
     fn each_resource(&self, mut visit: impl FnMut(&Arc<Resource>, &mut State, &mut Vec<Waker>)) {
         let resources: Vec<_> = self.shared.resources.read().all.iter().flatten().cloned().collect();
         let mut wake = Vec::new();
@@ -404,7 +404,7 @@ impl Resource {
             }
             ring.floor()
         };
-        // The next request reports a compacted revision.
+        // Ignore errors here: the caller's own history read reports a compacted revision.
         let changes = shared.store.history_of(KeySpace::Cluster, (from.next(), floor), &self.prefix);
         let Ok(changes) = changes else { return };
         let now = shared.clock.now().0;
@@ -413,7 +413,7 @@ impl Resource {
         let mut state = self.state.lock();
         // If the ring has evicted entries meanwhile, prepending would leave a gap.
         if state.ring.floor() == floor {
-            // A position may now stand for another change than before it was evicted.
+            // Drop the caches keyed by position, because prepending reuses the positions of evicted entries.
             state.occurrences = Occurrences::default();
             state.classes.iter_mut().for_each(|class| class.matched = None);
             state.ring.prepend_history(older, from);

@@ -30,7 +30,7 @@ impl Index {
         self.keys.get(value).map(|keys| keys.iter().cloned().collect()).unwrap_or_default()
     }
 
-    /// Adds a change. Adding it twice does no harm.
+    /// Updates the index for a change. Idempotent.
     pub fn change(&mut self, key: &Bytes, new: Option<&Record>, old: Option<&Record>) {
         let (new, old) = (self.value(new), self.value(old));
         if new == old {
@@ -49,7 +49,7 @@ impl Index {
         }
     }
 
-    /// An object's value for the field. Objects without one are in no list that selects by it.
+    /// Returns the record's value of the indexed field. Empty values yield None and are not indexed.
     fn value(&self, record: Option<&Record>) -> Option<Str> {
         let stored = stored::decode(&record?.value).ok()?;
         let value = stored.selectable(&self.field);

@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 use knarr_value::selector::Labels;
 use knarr_value::stored::StoredRef;
 
-/// So many labels are searched one by one. An object with more gets an index.
+/// Maximum number of labels to search linearly before building a hash map.
 const SEARCHED_MAX: usize = 16;
 
 pub struct StoredLabels<'a> {
@@ -15,7 +15,7 @@ pub struct StoredLabels<'a> {
 }
 
 impl<'a> StoredLabels<'a> {
-    /// None for an unreadable record. The store checks records when it loads them.
+    /// Decodes a record's header. Returns None if it is corrupt, which the store checks when loading.
     pub fn of(record: &'a knarr_store::Record) -> Option<Self> {
         Some(Self { stored: knarr_value::stored::decode(&record.value).ok()?, index: OnceCell::new() })
     }

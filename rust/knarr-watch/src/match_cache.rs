@@ -9,7 +9,7 @@ use crate::event::Kind;
 
 #[derive(Debug, Default)]
 pub(crate) struct MatchCache {
-    /// Ring positions. `events` is complete for them.
+    /// The range of ring positions for which `events` is complete.
     covered: Range<u64>,
     events: VecDeque<(u64, Kind)>,
 }
@@ -33,7 +33,7 @@ impl MatchCache {
         self.covered = self.covered.start.min(covered.start)..self.covered.end.max(covered.end);
     }
 
-    /// Forgets what lies before this position. Returns whether anything is still covered.
+    /// Drops the positions before `first`. Returns whether any remain.
     pub fn trim(&mut self, first: u64) -> bool {
         self.events.drain(..self.events.partition_point(|(position, _)| *position < first));
         self.covered = self.covered.start.max(first)..self.covered.end.max(first);

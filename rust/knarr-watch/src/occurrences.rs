@@ -1,4 +1,4 @@
-//! Where in the ring an object's name, or a value of an indexed field, occurs.
+//! Indexes ring positions by object name or field value.
 //!
 //! A node's watches end every few minutes and start again, and after a failover those of thousands of nodes do so at
 //! once. Each would otherwise look at every change of the last minute, of which there may be tens of thousands. The
@@ -64,7 +64,7 @@ impl Occurrences {
         known.by_hash.range((hash, start)..=(hash, u64::MAX)).map(|(_, position)| *position).collect()
     }
 
-    /// Frees the indexes of which the ring has no entry left.
+    /// Drops the indexes whose positions have all been evicted from the ring.
     pub fn remove_evicted(&mut self, ring: &Ring) {
         self.by_field.retain(|_, known| known.covered.end > ring.first());
     }

@@ -1,4 +1,4 @@
-//! The events that were last read from the store's history, for other watchers with the same selection.
+//! Caches recent reads of the store's history, for other watchers with the same selection.
 //!
 //! Thousands of nodes can return at once from before the ring's oldest event. If each read and matched the history
 //! itself, that would take the CPU time that their Leases need.
@@ -30,12 +30,12 @@ struct CachedReplay {
 
 #[derive(Default)]
 pub(crate) struct Replays {
-    /// The most recently used one is last. Locked while the history is read, so only one thread does that.
+    /// Least recently used first. The lock is held during a history read, so only one thread reads at a time.
     kept: Mutex<Vec<CachedReplay>>,
 }
 
 impl Replays {
-    /// A replay that covers at least these revisions. now: a second of the hub's clock.
+    /// Returns a cached replay that covers the range, or calls `read`. `now` is in seconds of the hub's clock.
     pub fn get(
         &self,
         selection: String,

@@ -105,7 +105,7 @@ impl Ring {
         Some(self.range(self.position_after(from)?..self.end()))
     }
 
-    /// The entries that it has at these positions.
+    /// Returns the entries at these positions, skipping evicted positions.
     pub fn range(&self, positions: Range<u64>) -> impl Iterator<Item = (u64, &Arc<Entry>)> {
         positions.filter_map(|position| Some((position, self.get(position)?)))
     }

@@ -60,7 +60,7 @@ pub struct WatchSpec {
     pub bookmarks: bool,
     /// Watches with the same turn get their bookmarks in the same second, so that one write can send them all.
     pub turn: u32,
-    /// See [`owner`].
+    /// The hash of the user's name, from [`hash_user`].
     pub owner: u32,
     /// Seconds until the stream ends.
     pub timeout_seconds: u32,
@@ -78,7 +78,7 @@ pub fn owner(user: &str) -> u32 {
 pub enum WatchItem {
     /// One event, framed for its encoding.
     Frame(Bytes),
-    /// Reports the watch's progress. It can wait for others on the same connection.
+    /// Reports the watch's progress. May be delayed, to share a write with others on the connection.
     Bookmark(Bytes),
     /// The last frame, an ERROR event: a Status 410, or why the objects cannot be converted. Nothing follows it.
     End(Bytes),
@@ -110,11 +110,11 @@ pub struct Watcher {
     position: u64,
     encoding: EncodingId,
     first_encoding: Option<EncodingId>,
-    /// The newest revision that was read, and how many of its events: where to resume if the ring has dropped them.
+    /// The newest revision read; `last_count` counts its events read. The watch resumes here after falling behind.
     last: Revision,
     last_count: u32,
     ended: bool,
-    /// The start was compacted; this is the oldest available revision.
+    /// The oldest available revision, set if the watch cannot start from the requested revision.
     lost: Option<Revision>,
     initial: Option<Box<InitialState>>,
     backlog: Option<Box<Backlog>>,
@@ -286,7 +286,7 @@ impl Watcher {
         self.first_encoding.take().unwrap_or(self.encoding)
     }
 
-    /// None: a job creates the frame.
+    /// Returns the event's frame, or None if a worker job was started to encode it.
     fn frame(&mut self, entry: Arc<Entry>, kind: Kind, converted: Option<ConvertedEvent>) -> Option<Bytes> {
         let encoding = self.next_encoding();
         let (kind, object) = converted.map_or((kind, None), |(kind, object)| (kind, Some(object)));
@@ -323,7 +323,7 @@ impl Watcher {
         WatchItem::End(self.resource.encoder(self.encoding)(&event))
     }
 
-    /// None: a job was started, or there are no more.
+    /// Returns the next initial frame. None if an encoding job was started or no frames remain.
     fn next_initial(&mut self) -> Option<WatchItem> {
         let initial = self.initial.as_deref_mut()?;
         let from = self.last;
@@ -357,7 +357,7 @@ impl Watcher {
         let State { ring, classes, bookmarked, .. } = &mut *state;
         let class = classes.get_mut(self.class);
         let slot = &class.slots[self.slot as usize];
-        // A watch ends with a bookmark. The client's next one starts there, and so has little to catch up with.
+        // Send a final bookmark before ending, so that the client's next watch has little to catch up on.
         let last_bookmark = slot.bookmark_due && self.backlog.is_none() && self.position == class.end();
         if slot.expired && !last_bookmark {
             return ReadOutcome::Over;
@@ -393,7 +393,7 @@ impl Watcher {
                         lost = true;
                         break;
                     };
-                    // A watch from a future revision starts after it.
+                    // Skip events up to the start revision, which may have been in the future.
                     if entry.revision > self.last || (entry.revision == self.last && self.last_count > 0) {
                         self.pending.push((Arc::clone(entry), kind));
                     }
@@ -413,7 +413,7 @@ impl Watcher {
         if self.backlog.take().is_some() {
             return ReadOutcome::Some;
         }
-        // Read under the resource's lock after everything was delivered, so nothing up to it can be outstanding.
+        // All events are delivered and the lock is held, so the watcher can advance to the hub's revision.
         let (seen, told) = (self.shared.seen(), self.last);
         if seen > self.last {
             self.last = seen;

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 /// A watcher's class and its slot in it.
 pub(crate) type WatcherId = (u32, u32);
 
-/// Watchers by the second in which they need something. Watchers that no longer exist are still listed here, so check
-/// in the slot whether this is its second.
+/// Watchers by the second of their next bookmark or timeout. Entries can be stale, so callers must check `Slot::next`.
 #[derive(Debug, Default)]
 pub(crate) struct Wheel(BTreeMap<u32, Vec<WatcherId>>);
 
@@ -15,7 +14,7 @@ impl Wheel {
         self.0.entry(second).or_default().push(place);
     }
 
-    /// The first remaining second up to `now`, and its watchers.
+    /// Removes and returns the earliest second that is due, with its watchers.
     pub fn pop(&mut self, now: u32) -> Option<(u32, Vec<WatcherId>)> {
         let first = self.0.first_entry().filter(|entry| *entry.key() <= now)?;
         Some(first.remove_entry())

@@ -11,7 +11,7 @@ const ABSOLUTE: &str = "not in valid range [0, inf)";
 const TIMEOUT: &str = "invalid BindTimeoutSeconds, should not be a negative value";
 const POSITIVE: &str = "not in valid range (0, inf)";
 
-/// One item of `pluginConfig`.
+/// Applies one item of `pluginConfig` to the profile.
 pub fn read(item: &Field<'_>, profile: &mut Profile, problems: &mut Problems) {
     let fields = item.fields(&["name", "args"], problems);
     let name = fields.iter().find(|field| field.is("name")).map_or("", |name| name.text(problems));

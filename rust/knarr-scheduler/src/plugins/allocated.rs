@@ -27,7 +27,7 @@ pub fn score(fit: &Fit, nodes: &Nodes, at: Ordinal, demands: &Demands) -> i64 {
     if weights == 0 { 0 } else { sum / weights }
 }
 
-/// part: from 0 to total.
+/// Returns `part` as a percentage of `total`. Requires `0 <= part <= total`.
 fn percent(part: i64, total: i64) -> i64 {
     match part.checked_mul(SCORE_MAX) {
         Some(scaled) => scaled / total,

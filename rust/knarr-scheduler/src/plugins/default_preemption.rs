@@ -34,7 +34,7 @@ pub fn victims<'p>(
     mut lower: Vec<&'p Pod>,
     budgets: &Budgets,
 ) -> Result<Victims<'p>, Vec<Reason>> {
-    // Everything is put back, so what is known about the node's load stays true.
+    // Save the stamp: all pods are put back afterwards, so the node's cached scores stay valid.
     let stamp = state.nodes.stamp[at.index()];
     state.relations.is_simulating = true;
     lower.iter().for_each(|pod| state.load(at, pod, -1));
@@ -81,7 +81,7 @@ pub type PreemptionCost = (usize, i64, i64, usize, Reverse<Option<i64>>);
 impl Victims<'_> {
     pub fn loss(&self) -> PreemptionCost {
         let highest = self.pods.first().map_or(i64::MIN, |pod| pod.priority);
-        // Priorities may be negative, but two pods must be a greater loss than one of them.
+        // Offset the priorities, which may be negative, so that an extra victim never lowers the cost.
         let sum: i64 = self.pods.iter().map(|pod| pod.priority + (1 << 31)).sum();
         let started = self.pods.iter().take_while(|pod| pod.priority == highest).map(|pod| pod.started).min();
         (self.violations, highest, sum, self.pods.len(), Reverse(started))

@@ -9,7 +9,7 @@ use crate::nodes::{Nodes, Ordinal};
 const MIB: i64 = 1024 * 1024;
 /// Images below this size (in total) do not matter (`minThreshold`).
 const SIZE_MIN: i64 = 23 * MIB;
-/// More than this for each container makes no difference (`maxContainerThreshold`).
+/// The image size per container at which the score is highest (`maxContainerThreshold`).
 const SIZE_MAX: i64 = 1000 * MIB;
 
 /// Writes the scores of the nodes. Returns whether any is above 0.

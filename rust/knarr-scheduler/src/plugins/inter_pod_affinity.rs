@@ -68,7 +68,7 @@ pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
     }
 }
 
-/// Why one node does not fit.
+/// Returns the affinity rule that rejects the node, if any.
 pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
     let over = |id: &usize| relations.tally(*id).0.over.contains(at);
     let labelled = |id: &usize| relations.tally(*id).1.labelled.contains(at);

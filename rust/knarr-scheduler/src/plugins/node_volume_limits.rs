@@ -1,5 +1,5 @@
-//! NodeVolumeLimits: a CSI driver can attach only so many volumes to a node, as its CSINode says. `attachments.rs` keeps
-//! what is attached.
+//! NodeVolumeLimits: enforces the per-driver attach limits in a node's CSINode. `attachments.rs` tracks the attached
+//! volumes.
 
 use crate::nodes::Ordinal;
 use crate::state::{Request, State};

@@ -39,7 +39,7 @@ fn constraints_of(relations: &Relations, settings: &Settings, pod: &Identity) ->
     defaults.iter().map(with).collect()
 }
 
-/// The tallies for constraints that must be met.
+/// Adds the tallies for hard constraints (DoNotSchedule).
 pub fn rules(relations: &mut Relations, settings: &Settings, pod: &Identity, rules: &mut Rules) {
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| !constraint.soft) {
         let own = constraint.selector.matches(&*pod.labels);
@@ -53,7 +53,7 @@ pub fn rules(relations: &mut Relations, settings: &Settings, pod: &Identity, rul
     }
 }
 
-/// The tallies for constraints that affect only the score.
+/// Adds the tallies for soft constraints (ScheduleAnyway), which affect only the score.
 pub fn preferences(relations: &mut Relations, settings: &Settings, pod: &Identity, preferences: &mut Preferences) {
     preferences.all_labels = !(pod.ties.spread.is_empty() && settings.system_defaults);
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| constraint.soft) {
@@ -79,7 +79,7 @@ pub fn restrict(relations: &Relations, rules: &Rules, nodes: &mut FixedBitSet) {
     }
 }
 
-/// Why one node does not fit.
+/// Returns why a spread constraint rejects the node, if any does.
 pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason> {
     rules.spread.iter().find_map(|id| {
         let (tally, column) = relations.tally(*id);
@@ -90,8 +90,8 @@ pub fn failure(relations: &Relations, rules: &Rules, at: usize) -> Option<Reason
     })
 }
 
-/// Writes the scores of the nodes: the fewer pods in their domains, the higher. Domains of a topology with many of them
-/// count more, because they have fewer pods each.
+/// Scores nodes higher the fewer matching pods their domains have. A topology with many domains gets more weight,
+/// because each domain has fewer pods.
 pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal], scores: &mut Vec<i64>) {
     scores.clear();
     let columns: Vec<_> = preferences.even.iter().map(|even| (even, relations.tally(even.tally))).collect();

@@ -15,7 +15,7 @@ pub fn bound_failure(nodes: &Nodes, at: Ordinal, demands: &Demands) -> Option<Re
     })
 }
 
-/// Why the other claims get no volumes on a node. That changes with each reservation, so it is not kept for the class.
+/// Why the unbound claims cannot get volumes on a node. Not cached, because every reservation affects it.
 pub fn unbound_failure(state: &State, at: Ordinal, request: &Request) -> Option<Reason> {
     if request.unbound.is_empty() || !state.profile.has(Plugin::VolumeBinding) {
         return None;

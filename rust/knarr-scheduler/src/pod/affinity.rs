@@ -13,12 +13,12 @@ pub struct PodSelector {
     labels: LabelSelector,
 }
 
-/// What a term means for the pod that has it.
+/// Whether a term is required affinity, required anti-affinity or a preference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     Near,
     Apart,
-    /// Negative: it prefers to be apart.
+    /// The weight of a preferred term; negative for anti-affinity.
     Prefers(i64),
 }
 
@@ -28,7 +28,7 @@ pub struct AffinityTerm {
     pub role: Role,
     pub topology: Str,
     pub who: PodSelector,
-    /// The number of equal terms before it in the pod's spec. Each of them counts.
+    /// The number of identical earlier terms in the spec. Keeps duplicates distinct, so that each is counted.
     nth: usize,
 }
 
@@ -45,12 +45,12 @@ impl PodSelector {
         PodSelector { namespaces, namespaces_with: selector("namespaceSelector"), labels: selector("labelSelector") }
     }
 
-    /// The namespace of all the pods, if it is only one.
+    /// The selected namespace, if the selector is limited to exactly one.
     pub fn only_namespace(&self) -> Option<&Str> {
         self.namespaces.first().filter(|_| self.namespaces.len() == 1 && self.namespaces_with.is_nothing())
     }
 
-    /// of: the labels of the namespace.
+    /// Whether a pod with this namespace and these labels matches. `of` holds the namespace's labels.
     pub fn selects(&self, namespace: &Str, of: &[(Str, Str)], labels: &[(Str, Str)]) -> bool {
         (self.namespaces.contains(namespace) || self.namespaces_with.matches(&of)) && self.labels.matches(&labels)
     }

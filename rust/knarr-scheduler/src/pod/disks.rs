@@ -10,14 +10,14 @@ use super::{LIST_MAX, list};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Disk {
     kind: &'static str,
-    /// What identifies it; for RBD the pool and the image.
+    /// The disk's identifier; `<pool>/<image>` for RBD.
     name: Str,
-    /// RBD: the same image is another disk in another cluster.
+    /// The Ceph monitors of an RBD disk. They distinguish images of the same name in different clusters.
     monitors: BTreeSet<Str>,
     read_only: bool,
 }
 
-/// The disks of a PodSpec that this plugin knows.
+/// Returns the GCE, EBS, iSCSI and RBD disks of a PodSpec.
 pub fn disks(spec: &Value) -> Vec<Disk> {
     let disk = |volume: &Value| {
         let one = |kind: &'static str, name: &str| {

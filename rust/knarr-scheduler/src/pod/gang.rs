@@ -10,17 +10,17 @@ pub const GROUP: &str = "scheduling.x-k8s.io/pod-group";
 pub const MIN_AVAILABLE: &str = "scheduling.x-k8s.io/min-available";
 /// The annotation with the time that a group may hold nodes without being complete.
 pub const TIMEOUT: &str = "scheduling.x-k8s.io/schedule-timeout-seconds";
-/// The time for groups without the annotation. Waiting pods are tried again at least once meanwhile.
+/// The timeout for groups without the annotation. Long enough for waiting pods to be retried at least once.
 const TIMEOUT_DEFAULT_SECONDS: u64 = 300;
 
 /// The group of a pod.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Gang {
     pub group: Str,
-    /// None: the annotation is missing or not a positive number.
+    /// The minimum number of members. None if the annotation is missing or not a positive number.
     pub min: Option<usize>,
     pub timeout_seconds: u64,
-    /// The uid of the Job or the like that the pod belongs to; empty if none.
+    /// The uid of the pod's controller, such as a Job; empty if none.
     pub controller: Str,
 }
 

@@ -46,7 +46,7 @@ pub fn system_defaults() -> Vec<Constraint> {
     vec![soft(HOSTNAME, 3), soft(ZONE, 5)]
 }
 
-/// The constraints in a PodSpec. labels: those of the pod.
+/// Parses the spread constraints of a PodSpec. `labels` are the pod's labels.
 pub fn constraints(spec: &Value, labels: &[(Str, Str)]) -> Vec<Constraint> {
     let all = list(spec, "topologySpreadConstraints");
     if all.is_empty() {

@@ -17,13 +17,13 @@ use crate::volumes::{Reservation, Volumes};
 #[derive(Clone)]
 pub(super) struct Binding {
     choice: Choice,
-    /// When it stops waiting for its volumes.
+    /// When the pod stops waiting for its volumes.
     deadline: Instant,
-    /// None: it need not wait for others.
+    /// The gang with which the pod must be bound, if any.
     pub together: Option<GangBinding>,
 }
 
-/// A gang whose members are bound together.
+/// How many members of a gang wait to be bound, and whether their volumes are ready.
 struct GangReadiness {
     members: usize,
     /// All of their claims have volumes.
@@ -72,7 +72,7 @@ impl Scheduler {
         Outcome::Chosen(choice)
     }
 
-    /// Whether the pod still waits for its volumes. If a member of a gang fails, the others no longer do.
+    /// Whether the pod still waits for its volumes. One failed gang member ends the wait of all members.
     pub fn is_binding(&self, assignment: &Assignment) -> bool {
         self.binding.contains_key(&key_of(&assignment.namespace, &assignment.name))
     }
@@ -86,13 +86,13 @@ impl Scheduler {
     pub(super) fn cancel_binding(&mut self, key: &Key) -> Option<Binding> {
         let binding = self.binding.remove(key)?;
         self.state.volumes.cancel(&binding.choice.reservations);
-        // Its gang may be too small now, and other pods with its claims may have relied on its reservations.
+        // Recheck the other bindings: the pod's gang may be too small now, or pods may share its claims.
         self.claims_changed = true;
         Some(binding)
     }
 
-    /// A change of CSI drivers or their capacities. `change` returns whether more volumes can be created. Capacities
-    /// change all the time, so only pods with claims are tried again.
+    /// Applies a change of CSI drivers or capacities. `change` returns whether more volumes can be created. Capacities
+    /// change often, so only pods with claims are retried.
     pub fn change_capacity(&mut self, change: impl FnOnce(&mut Volumes) -> bool) {
         self.capacity_grew |= change(&mut self.state.volumes);
     }
@@ -104,7 +104,7 @@ impl Scheduler {
         }
     }
 
-    /// The pods whose claims have been bound meanwhile, and those that have waited in vain and are tried again.
+    /// Assigns the pods whose claims are now bound, and requeues those whose binding failed or timed out.
     pub(super) fn poll_bindings(&mut self, now: Instant) -> Vec<Outcome> {
         if !std::mem::take(&mut self.claims_changed) && self.binding_due.is_none_or(|due| now < due) {
             return Vec::new();

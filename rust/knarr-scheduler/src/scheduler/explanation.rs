@@ -36,12 +36,12 @@ impl Scheduler {
         (self.watched, self.account) = (Some(key_of(namespace, name)), None);
     }
 
-    /// Takes the explanation of the last decision about that pod.
+    /// Takes the explanation that `explain_next` requested.
     pub fn account(&mut self) -> Option<Explanation> {
         self.account.take()
     }
 
-    /// Called after `place`, while everything is as it was for the decision.
+    /// Records each node's filter results and scores. Call it right after `place`, before the state changes.
     pub(super) fn record_explanation(&mut self, request: &Request, found: &Result<Ordinal, String>) {
         let mut feasible = self.scratch.feasible.clone();
         if let (Ok(at), true) = (found, feasible.is_empty()) {

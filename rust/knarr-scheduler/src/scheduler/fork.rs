@@ -1,4 +1,4 @@
-//! Copies of a scheduler, to see what would happen.
+//! Forks a scheduler for what-if simulations.
 
 use knarr_base::Rng;
 use knarr_value::Str;

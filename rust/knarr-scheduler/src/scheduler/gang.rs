@@ -9,13 +9,13 @@
 //!                              '--> all are taken back, and wait
 //! ```
 //!
-//! This happens within one call, so no other pod ever meets a gang that has only a part of its nodes. But a gang may lose
-//! a part later: a binding fails, the scheduler dies between two bindings, or a node is removed. The member without a node
-//! is tried again, where it was if possible. If the gang is still incomplete when its time is over, it gives back
-//! all nodes: its running pods are evicted. So two gangs cannot block each other for ever.
+//! Placement takes one call, so other pods never see a partly placed gang. A gang can still lose members later: a
+//! binding fails, the scheduler dies between two bindings, or a node is removed. Such a member is retried, on its
+//! previous node if possible. If the gang is still incomplete at its deadline, its running pods are evicted, so two
+//! gangs cannot deadlock.
 //!
-//! The label is that of scheduler-plugins' PodGroups; the minimum is an annotation, because there are no objects of that
-//! kind. Nobody is evicted to make room for a gang.
+//! The group label comes from scheduler-plugins. The minimum is an annotation, because knarr has no PodGroup kind.
+//! Gangs never preempt other pods.
 
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(super) struct GangBinding {
 }
 
 impl Scheduler {
-    /// Places the members of a gang that have no node, or none of them.
+    /// Places a gang's waiting members. Places none if the gang would stay below its minimum.
     pub(super) fn schedule_gang(&mut self, next: &Key, pod: &Pod, gang: &Gang, now: Instant) -> Vec<Outcome> {
         let (group, name) = (&gang.group, (pod.namespace.clone(), gang.group.clone()));
         let Some(min) = gang.min else {
@@ -120,7 +120,7 @@ impl Scheduler {
         (with, without.into_iter().filter(|key| is(key, |entry| !entry.pod.gated)).collect())
     }
 
-    /// The gangs that are not complete although their time is over, and give back their nodes.
+    /// Releases the nodes of gangs that are still incomplete at their deadline.
     pub(super) fn release_gangs(&mut self, now: Instant) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
         while let Some(name) = self.gangs.pop_expired(now) {
@@ -178,7 +178,7 @@ impl Scheduler {
         outcomes
     }
 
-    /// A node and volumes for one pod, without evicting others.
+    /// Chooses a node and reserves volumes for one member, without preemption.
     fn place_member(&mut self, key: &Key, pod: &Pod) -> Result<(Ordinal, Vec<Reservation>), String> {
         let profile = self.profile_of(pod).ok_or_else(|| format!("no profile is named {:?}", pod.scheduler))?;
         let own = self.release(key);

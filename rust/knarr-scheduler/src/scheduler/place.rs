@@ -1,4 +1,4 @@
-//! The choice of a node: which ones are feasible, which of them has the highest score, and why there is none.
+//! Chooses a node by filtering and scoring, or explains why no node fits.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +35,8 @@ pub(super) struct Scratch {
 impl Scheduler {
     /// The node for a pod, or the reason why there is none.
     ///
-    /// first: the node on which resources are reserved for it. plain: the result is valid for all pods of the class. That
-    /// is so if the pod must respect all reservations, has none itself, and has no volumes of its own.
+    /// `first` is the pod's nominated node, which is tried first. `plain` allows caching a failure for the whole class:
+    /// the pod has no nomination or volumes of its own, and must respect all other nominations.
     pub(super) fn place(
         &mut self,
         request: &Request,
@@ -65,7 +65,7 @@ impl Scheduler {
         let class = profiles[request.profile].1.get(&state.profile, &state.nodes, &request.demands);
         let plain_load =
             !request.has_own_constraints() && request.demands.ports.is_empty() && request.demands.disks.is_empty();
-        // Writing into full lists is twice as fast as appending.
+        // Resize first: writing by index is twice as fast as pushing.
         feasible.resize(wanted, Ordinal(0));
         scores.resize(wanted, 0);
         let mut found = 0;
@@ -156,7 +156,7 @@ impl Scheduler {
                 add(weight, column);
             }
         };
-        // Without such taints, all nodes have the full score.
+        // If no node has a PreferNoSchedule taint, all nodes get the full score.
         let avoided = !nodes.avoided.is_clear();
         if avoided {
             normalized(Plugin::TaintToleration, true, taint_toleration::score);
@@ -191,7 +191,7 @@ impl Scheduler {
         }
     }
 
-    /// A random one of the nodes with the highest score.
+    /// Picks the node with the highest score, and breaks ties randomly.
     fn pick_best(&mut self) -> Ordinal {
         let Scratch { feasible, scores, .. } = &self.scratch;
         let highest = scores.iter().copied().max().unwrap_or(0);
@@ -230,7 +230,7 @@ impl Scheduler {
     }
 }
 
-/// In place of a score: the node has no room.
+/// The sentinel score of a node that has no room.
 const FULL: i32 = i32::MIN;
 
 /// Returns the cached score of a node's load for a class, or `FULL`.
@@ -275,7 +275,7 @@ pub(super) struct WrappingOnes<'s> {
     /// The current word, and the bits of it that are left.
     at: usize,
     word: usize,
-    /// The number of further words. The first one comes again at the end, for the bits before `start`.
+    /// The number of words left to visit. The first word is revisited last, for the bits before `start`.
     left: usize,
     last: usize,
 }
@@ -317,7 +317,7 @@ pub(super) fn format_reasons(nodes: usize, reasons: impl IntoIterator<Item = (St
     format!("0/{nodes} nodes are available: {}.", parts.join(", "))
 }
 
-/// How many feasible nodes are enough. percent: of the configuration, 0 if it has none. Source:
+/// The number of feasible nodes at which the search stops. `percent` is the configured value, or 0 if unset. Source:
 /// `numFeasibleNodesToFind`.
 fn feasible_wanted(nodes: usize, percent: usize) -> usize {
     if nodes < FEASIBLE_MIN {

@@ -29,7 +29,7 @@ const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 #[derive(Clone)]
 pub(super) struct Nomination {
     pub node: Str,
-    /// None: there is no such node now.
+    /// The node's ordinal; None while the node does not exist.
     pub at: Option<Ordinal>,
     pub pod: Arc<Pod>,
 }
@@ -42,7 +42,7 @@ pub(super) struct PreemptionResult {
 }
 
 impl Scheduler {
-    /// Processes the nominated node in a Pod object. A decision made here stays valid until an object contains it.
+    /// Syncs the reservation with `status.nominatedNodeName`. Keeps a nomination that is not written yet.
     pub(super) fn sync_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, said_before: bool) {
         if waits && !pod.nominated.is_empty() {
             self.release(key);
@@ -78,7 +78,7 @@ impl Scheduler {
         Some(nomination)
     }
 
-    /// A node came or went: its reservations count only while it is there.
+    /// Reapplies the nominations on a node that has just appeared.
     pub(super) fn reserve_again(&mut self, node: &str) {
         let there: Vec<Key> =
             self.nominated.iter().filter(|(_, each)| each.node == node).map(|(key, _)| key.clone()).collect();
@@ -108,7 +108,7 @@ impl Scheduler {
 
     /// Decides which pods to evict for a pod that fits on no node.
     ///
-    /// own: what is reserved for it. request: None if no node could help. plain: see `place`.
+    /// `own` is the pod's nomination. `request` is None if no node could help. For `plain`, see `place`.
     pub(super) fn preempt(
         &mut self,
         own: Option<&Nomination>,
@@ -140,14 +140,14 @@ impl Scheduler {
         }
     }
 
-    /// Whether pods that were evicted for one of this priority still exist.
+    /// Whether preempted pods of lower priority are still terminating on the node.
     fn has_terminating_victims(&self, at: Ordinal, priority: i64) -> bool {
         let lower = self.state.nodes.residents[at.index()].iter().filter(|(theirs, _)| *theirs < priority);
         lower.filter_map(|(_, key)| self.pods.get(key)).any(|entry| entry.pod.preempted)
     }
 
-    /// The node with the smallest loss, and the pods to evict there. Errors: the reason for each node why that does not
-    /// help.
+    /// Returns the node with the lowest preemption cost, and its victims. Fails with a summary of why preemption helps
+    /// on no node.
     fn best_victims(
         &mut self,
         request: Option<&Request>,
@@ -164,7 +164,7 @@ impl Scheduler {
             if let Some(message) = class.preemption_failures.get(moment, priority).filter(|_| plain) {
                 return Err(message.to_owned());
             }
-            // The loss depends on nothing but the class and the node.
+            // Cache the cost only if it depends on nothing but the class and the node.
             let lasts = request.rules.is_empty() && !request.has_own_constraints();
             class.losses.prepare((priority, budgets.version), &state.nodes);
             let wanted = preemption::candidates_wanted(&state.profile, state.nodes.len());
@@ -185,7 +185,7 @@ impl Scheduler {
                         && (request.rules.is_empty()
                             || !load_filter(state, at, request)
                             || state.relations.may_allow(&request.rules, at.index()));
-                // No eviction frees a volume.
+                // Skip nodes that lack a volume: evicting pods does not free volumes.
                 let no_volume = volume_binding::unbound_failure(state, at, request).is_some()
                     && !plugins::reasons(state, at, request).iter().all(Reason::is_resolvable);
                 if !helps || no_volume {
@@ -240,7 +240,7 @@ impl Scheduler {
     }
 }
 
-/// Enough nodes are compared, one of them without violating a budget.
+/// Whether there are at least `wanted` candidates, including one that violates no budget.
 fn is_enough(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> bool {
     found.len() >= wanted && found.iter().any(|(_, loss)| loss.0 == 0)
 }

@@ -1,4 +1,4 @@
-//! Free volumes or capacities by class, node label and size, so that a node is not compared with the disks of all others.
+//! Indexes free volumes or capacities by class, node label and size, so a lookup skips other nodes' disks.
 //!
 //! ```text
 //!   class "local"   kubernetes.io/hostname   a   (1Gi, disk-1) (4Gi, disk-2)
@@ -41,7 +41,7 @@ fn required_labels(terms: Option<&[Term]>) -> Option<Vec<(&Str, &Str)>> {
 }
 
 impl Index {
-    /// terms: the nodes that can access it; None: all.
+    /// Adds an entry. `terms` is its node affinity; None means that all nodes can access it.
     pub fn insert(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
         let buckets = self.0.entry(class.clone()).or_default();
         let Some(labels) = required_labels(terms) else {
@@ -53,7 +53,7 @@ impl Index {
         }
     }
 
-    /// Takes the arguments that `insert` got.
+    /// Removes an entry. The arguments must equal those passed to `insert`.
     pub fn remove(&mut self, class: &Str, terms: Option<&[Term]>, entry: &Entry) {
         let Some(buckets) = self.0.get_mut(class) else { return };
         buckets.unlabeled.remove(entry);

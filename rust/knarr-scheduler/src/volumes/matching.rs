@@ -11,7 +11,7 @@ use crate::attachments::ClaimName;
 use crate::reason::Reason;
 
 impl Volumes {
-    /// For each claim the name of a volume of its own, or None if one is to be created. Errors: why the node does not fit.
+    /// Chooses a distinct volume for each claim, or None to provision a volume. Fails if the node does not fit.
     pub fn choose(&self, unbound: &[ClaimName], host: Host<'_>) -> Result<Vec<Option<&Str>>, Reason> {
         let mut chosen = Vec::with_capacity(unbound.len());
         for key in unbound {
@@ -29,8 +29,8 @@ impl Volumes {
         Ok(chosen)
     }
 
-    /// The node for which the claim's volume is being created. Earlier releases also selected nodes for classes that
-    /// create nothing. No provisioner would ever take that back, so it does not count.
+    /// The node for which the claim's volume is being provisioned. Ignored for classes without a provisioner: earlier
+    /// releases set the annotation for those too, and nothing would ever clear it.
     pub(super) fn selected_node<'c>(&self, claim: &'c Claim) -> Option<&'c Str> {
         let node = claim.assumed.as_ref().or(claim.selected_node.as_ref())?;
         self.classes.get(&claim.class).is_some_and(Class::provisions).then_some(node)
@@ -50,7 +50,7 @@ impl Volumes {
         let held = self.held.get(key).into_iter().flatten();
         let mut own = held.filter_map(|name| self.volumes.get(name)).filter(is_its).peekable();
         if own.peek().is_some() {
-            // The binder binds the claim to it in any case, so no other volume is of use.
+            // Consider only pre-bound volumes, because the binder will choose one of them anyway.
             let here = own.find(|volume| host.matches(volume.terms.as_deref()));
             return here.map(|volume| Some(&volume.id.name)).ok_or(Reason::NoVolume);
         }

@@ -10,7 +10,7 @@ use crate::pod::{controller, list};
 /// The annotation of a claim that says for which node its volume is to be created.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const BIND_COMPLETED: &str = "pv.kubernetes.io/bind-completed";
-/// An older way to name the class. It wins over the field.
+/// The legacy storage class annotation, which overrides `spec.storageClassName`.
 const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
@@ -28,7 +28,7 @@ impl Identity {
         Identity { name: name.into(), uid: text("uid"), version: text("resourceVersion") }
     }
 
-    /// Whether the object was only listed again.
+    /// Whether `now` is the same version of the same object, as after a relist.
     pub(super) fn is_unchanged(&self, now: &Identity) -> bool {
         !self.version.is_empty() && self == now
     }
@@ -40,12 +40,12 @@ pub struct Claim {
     /// The uid of its controller.
     pub controller: Str,
     pub volume: Str,
-    /// The binder has given it its volume. Its status may still be Pending.
+    /// Whether the binder has completed the binding. The phase may still be Pending.
     pub bound: bool,
     pub phase: Str,
     pub deleting: bool,
     pub selected_node: Option<Str>,
-    /// The node that the scheduler is writing to this version of it.
+    /// The selected node that the scheduler is writing to this version of the claim.
     pub assumed: Option<Str>,
     pub class: Str,
     pub modes: Vec<Str>,
@@ -83,7 +83,7 @@ impl Claim {
         self.storage.unwrap_or_else(|| Quantity::new(0))
     }
 
-    /// Why no new pod may use it.
+    /// Why no new pod may use the claim, if it is lost or being deleted.
     pub fn unusable_reason(&self) -> Option<String> {
         let (name, volume) = (&self.id.name, &self.volume);
         if self.phase == "Lost" {
@@ -97,19 +97,19 @@ impl Claim {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimRef {
     pub claim: ClaimName,
-    /// Empty: whichever claim has that name.
+    /// The claim's uid. If empty, any claim with that name matches.
     pub uid: Str,
 }
 
 #[derive(Clone, Debug)]
 pub struct Volume {
     pub id: Identity,
-    /// None: every node can access it.
+    /// The volume's node affinity; None means all nodes.
     pub terms: Option<Vec<Term>>,
     pub available: bool,
     pub deleting: bool,
     pub claim_ref: Option<ClaimRef>,
-    /// The `claimRef` that the scheduler is writing to this version of it.
+    /// The `claimRef` that the scheduler is writing to this version of the volume.
     pub assumed: Option<ClaimRef>,
     pub class: Str,
     pub modes: Vec<Str>,
@@ -149,7 +149,7 @@ impl Volume {
         self.assumed.as_ref().or(self.claim_ref.as_ref())
     }
 
-    /// Whether it has what the claim asks for, apart from class and labels.
+    /// Whether the volume meets the claim's requirements, apart from class and labels.
     pub fn satisfies(&self, claim: &Claim) -> bool {
         !self.deleting
             && self.storage >= claim.size()
@@ -163,7 +163,7 @@ impl Volume {
 pub struct Class {
     pub waits: bool,
     pub provisioner: Str,
-    /// Where it can create volumes; None: everywhere.
+    /// The class's `allowedTopologies`; None means all nodes.
     pub topologies: Option<Vec<Term>>,
 }
 
@@ -191,14 +191,14 @@ impl Class {
 #[derive(Clone, Debug)]
 pub struct Capacity {
     pub class: Str,
-    /// None: every node can access it.
+    /// The nodes that can access this storage; None means all nodes.
     pub terms: Option<Vec<Term>>,
     /// The largest volume that can be created.
     pub limit: Quantity,
 }
 
 impl Capacity {
-    /// None: it has no size, or no node can access it.
+    /// Parses a CSIStorageCapacity. Returns None if it has no size or no `nodeTopology`.
     pub fn of(object: &Value) -> Option<Self> {
         let topology = non_null(object, &["nodeTopology"])?;
         let mut term = Term::from_value(topology);

@@ -23,9 +23,9 @@ const BOUND_BY_CONTROLLER: &str = "pv.kubernetes.io/bound-by-controller";
 pub struct Reservation {
     pub namespace: Str,
     pub claim: Identity,
-    /// None: a provisioner creates one.
+    /// The chosen volume; None if a volume must be provisioned.
     pub volume: Option<Identity>,
-    /// It must be written. Otherwise the object says so already, or it is written for another pod with this claim.
+    /// Whether a patch is needed. False if the choice is stored, or is being written for another pod.
     writes: bool,
     /// The volume did not name the claim before.
     by_controller: bool,
@@ -92,12 +92,12 @@ impl Volumes {
         reservations
     }
 
-    /// Frees what is only assumed. What has been written stays.
+    /// Undoes the reservations in memory. Those already written to the API stay.
     pub(crate) fn cancel(&mut self, reservations: &[Reservation]) {
         reservations.iter().for_each(|each| self.assume(each, None));
     }
 
-    /// node: None takes the assumption back.
+    /// Applies a reservation in memory, or undoes it if `node` is None.
     fn assume(&mut self, reservation: &Reservation, node: Option<&Str>) {
         if !reservation.writes {
             return;
@@ -114,7 +114,7 @@ impl Volumes {
         }
     }
 
-    /// Whether all claims are bound to volumes that the node can access. Errors: why that will not happen.
+    /// Whether all claims are bound to volumes that the node can access. Fails if the binding cannot succeed.
     pub(crate) fn check(&self, reservations: &[Reservation], host: Host<'_>) -> Result<bool, String> {
         reservations.iter().try_fold(true, |all, each| Ok(self.check_one(each, host)? && all))
     }
@@ -128,11 +128,11 @@ impl Volumes {
         if let Some(why) = claim.unusable_reason() {
             return Err(why);
         }
-        // It may have got another volume than the chosen one, and that volume may not have arrived yet.
+        // The claim may be bound to a different volume than was chosen, which may not be known here yet.
         if !claim.volume.is_empty() {
             let Some(volume) = self.volumes.get(&claim.volume) else { return Ok(false) };
             check_affinity(volume, host)?;
-            // A node mounts a claim only in this phase.
+            // Wait for the phase Bound, because a node does not mount the claim earlier.
             return Ok(claim.phase == "Bound");
         }
         let Some(Identity { name: chosen, .. }) = &reservation.volume else {

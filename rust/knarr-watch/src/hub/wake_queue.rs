@@ -1,8 +1,8 @@
-//! Wakes the watchers of a change in portions.
+//! Wakes the watchers of a change in batches.
 //!
-//! A change of an EndpointSlice concerns every node. If thousands of watchers were woken at once, every other request
-//! would wait until all of them have sent it. So only a portion is woken at a time, and requests that have arrived
-//! meanwhile come first. A watcher that waits here gets later changes in the same turn, which makes them cheaper.
+//! An EndpointSlice change goes to every node. Waking thousands of watchers at once would stall all other requests, so
+//! they are woken in batches and new requests run in between. A queued watcher also sends later changes when it wakes,
+//! which saves work.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use super::Resource;
 use crate::wheel::WatcherId;
 
-/// The watchers that are woken at once. Sending a change takes some 50 us for each, so others wait a few milliseconds.
+/// Watchers woken per batch. Each takes about 50 us to send a change, so other requests wait a few milliseconds.
 const WAKE_BATCH: usize = 64;
 
 /// A watcher that is to be woken.
 pub(crate) enum PendingWake {
-    /// It has a change to send. Later ones wait with it.
+    /// The watcher has a change to send. Later changes share this wake-up.
     Change(Waker),
-    /// It has a bookmark to send. A change wakes it earlier.
+    /// The watcher has a bookmark to send. A change can still wake it earlier.
     Bookmark(Arc<Resource>, WatcherId),
 }
 
@@ -49,7 +49,7 @@ struct Queue {
 }
 
 impl WakeQueue {
-    /// Wakes a few at once, and leaves many to [`Self::pace`].
+    /// Wakes up to `WAKE_BATCH` watchers immediately, and queues larger sets for [`Self::pace`].
     pub fn add(&self, sleepers: impl ExactSizeIterator<Item = PendingWake>) {
         if sleepers.len() > WAKE_BATCH {
             let mut queue = self.0.lock();
@@ -64,7 +64,7 @@ impl WakeQueue {
         sleepers.for_each(PendingWake::wake);
     }
 
-    /// Wakes one portion each time it is polled, until it is dropped. There may be one at a time.
+    /// Wakes one batch per poll, until dropped. Only one such future may run at a time.
     pub async fn pace(&self) {
         let _rest = PacerGuard(self);
         poll_fn(|cx| self.wake_portion(cx)).await

@@ -12,15 +12,15 @@ use crate::event::{Entry, Kind};
 use crate::hub::State;
 use crate::replays::Replay;
 
-/// A watch of one name or one node does not read more revisions than this from the store's history. Its client lists a
-/// few objects by index instead, which is cheaper by far when thousands of nodes have to catch up.
+/// Maximum revisions of store history to replay for a watch of one name or node. Beyond this, the client must relist by
+/// index, which is far cheaper when thousands of nodes catch up.
 const NARROW_HISTORY_MAX: u64 = 10_000;
 
 /// A change in the ring that may concern a class: its position, and its effect if that is already known.
 type Candidate = (u64, Arc<Entry>, Option<Kind>);
 
 impl Watcher {
-    /// Joins the class again, after `last`. Errors: the oldest revision in the history.
+    /// Builds the backlog after `last` and rejoins the class. Fails with the oldest available revision.
     pub(super) fn resume(&mut self) -> Result<(), Revision> {
         let resource = Arc::clone(&self.resource);
         // Try only the ring at first. The store's history is read without the lock, because that may take long.
@@ -40,7 +40,7 @@ impl Watcher {
                 let joined = class.end();
                 class.advance(self.position, joined);
                 self.position = joined;
-                // Selectors can take long, and every write waits for this lock.
+                // Unlock before matching: selectors can be slow, and every write waits for this lock.
                 drop(state);
                 let events = self.matching(candidates, &selection);
                 let mut positions: VecDeque<_> = events.iter().map(|(position, _, kind)| (*position, *kind)).collect();
@@ -74,7 +74,7 @@ impl Watcher {
         }
     }
 
-    /// The changes from a position of the ring on that may concern this watcher's class, in order.
+    /// Returns, in order, the ring entries from `start` onwards that may match this watcher's class.
     fn candidates(&self, state: &mut State, start: u64) -> Vec<Candidate> {
         let State { ring, classes, occurrences, .. } = state;
         let (indexed, prefix) = (classes.indexed(), self.resource.prefix.len());
@@ -106,11 +106,11 @@ impl Watcher {
         candidates.into_iter().filter_map(event).collect()
     }
 
-    /// This watcher's events after `last` from the store's history, and the revision up to which they are complete.
-    /// share_to: other watchers have this selection too, and their result will do if it reaches this revision.
+    /// Reads this watcher's events after `last` from the store's history, and the revision up to which they are
+    /// complete. With `share_to`, reuses another watcher's replay if it reaches that revision.
     fn history(&self, selection: &Selection, share_to: Option<Revision>) -> Result<(Events, Revision), Revision> {
         let (store, prefix) = (&self.shared.store, &self.resource.prefix);
-        // Read first, because the history already contains everything that the hub has seen.
+        // Read the hub's revision first, so that the history is complete up to that revision.
         let newest = self.shared.seen();
         let from = Revision(self.last.0 + u64::from(self.last_count == 0));
         let read = || {
