@@ -12,7 +12,7 @@ pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(war
 
 const OBSOLETE: &str = "will be considered invalid in a future Kubernetes release";
 
-/// Whether all parsers read the address the same way: it has no leading zeros, and is no IPv4 address within IPv6.
+/// Whether all parsers read the address the same way: it has no leading zeros and is not IPv4-mapped IPv6.
 pub fn is_standard(text: &str) -> bool {
     text.parse::<IpAddr>().is_ok_and(|address| address == address.to_canonical())
 }

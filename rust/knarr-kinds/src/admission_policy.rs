@@ -37,7 +37,7 @@ const ACTIONS: [&str; 3] = ["Audit", "Deny", "Warn"];
 const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_BYTES_MAX: usize = 5 * 1024;
 
-/// `spec.paramKind`: group, version and kind.
+/// Validates the group, version and kind in `spec.paramKind`.
 fn validate_param_kind(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (api_version, kind) = (scope.text("apiVersion"), scope.text("kind"));
     let path = scope.path.child("apiVersion");
@@ -75,7 +75,7 @@ fn field_or_null<'v>(of: &'v Value, name: &str) -> &'v Value {
     of.get(name).unwrap_or(&NULL)
 }
 
-/// Checks a whole policy: all of its expressions, in an environment that grows with each variable.
+/// Compiles all CEL expressions of a policy. Each variable is visible to the expressions after it.
 fn validate_expressions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (spec, path) = (scope.get("spec"), scope.path.field("spec"));
     let old = scope.old.map(|old| field_or_null(old, "spec"));
@@ -192,7 +192,7 @@ fn validate_audit_annotation(
     }
 }
 
-/// `spec.paramRef` of a binding: parameters by name or by labels.
+/// Validates a binding's `spec.paramRef`, which selects parameters either by name or by labels.
 fn validate_param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.text("name"), scope.path);
     let selected = !scope.get("selector").is_null();
@@ -223,7 +223,7 @@ fn validate_param_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// `spec.validationActions` of a binding.
+/// Validates a binding's `spec.validationActions`.
 fn validate_actions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, action) in scope.value.as_list().unwrap_or_default().iter().enumerate() {

@@ -1,4 +1,4 @@
-//! APIService: its name, the status of a local one, and its table. Source: kube-aggregator `pkg/registry/apiservice`.
+//! APIService: name validation, status of local APIs, table cells. Source: kube-aggregator `pkg/registry/apiservice`.
 
 use knarr_schema::error::quote;
 use knarr_schema::library::Rule;
@@ -20,7 +20,7 @@ fn service(api_service: &Value) -> Option<&Value> {
     api_service.path(&["spec", "service"]).filter(|service| !service.is_null())
 }
 
-/// Checks the object: its name is VERSION.GROUP.
+/// Checks that the APIService is named VERSION.GROUP.
 fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let object = scope.value;
     let required = format!("{}.{}", object.str_at(&["spec", "version"]), object.str_at(&["spec", "group"]));
@@ -40,7 +40,7 @@ fn validate_local_ca_bundle(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A new APIService without a Service is available at once.
+/// Marks a new APIService as available if it is local, that is, has no Service.
 fn mark_local_available(api_service: &mut Value, _old: Option<&Value>) {
     if service(api_service).is_none() {
         let condition = value!({

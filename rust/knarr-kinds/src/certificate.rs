@@ -14,10 +14,10 @@ pub const NATIVES: Natives = Natives {
 };
 
 const DOMAIN_BYTES_MAX: usize = 253;
-/// Enough for `DOMAIN/NAMESPACE.NAME`.
+/// The maximum length of a signer name, enough for `DOMAIN/NAMESPACE.NAME`.
 const SIGNER_BYTES_MAX: usize = 571;
 
-/// `DOMAIN/PATH`. Source: kubernetes `pkg/apis/core/validation/names.go`.
+/// Checks that a signer name has the form `DOMAIN/PATH`. Source: kubernetes `pkg/apis/core/validation/names.go`.
 fn validate_signer_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or_default();
     let invalid = |shown: &str, detail: &str| FieldError::invalid(scope.path.text(), shown, detail);

@@ -1,4 +1,4 @@
-//! A claim's access modes, requested size and status.
+//! Validates the access modes, requested size and status of a PersistentVolumeClaim.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ const RESIZE_STATES: [&str; 5] = [
     "NodeResizePending",
 ];
 
-/// Checks the list of modes; errors name the list.
+/// Validates access modes. Errors are reported on the list, not on its items.
 fn validate_access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let modes: Vec<&str> = scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).collect();
     for mode in modes.iter().filter(|mode| !MODES.contains(mode)) {
@@ -39,7 +39,7 @@ fn validate_access_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks the spec: a claim must request storage.
+/// Checks that a claim's spec requests a positive amount of storage.
 fn validate_storage(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let resources = scope.path.field("resources");
     let path = resources.key("storage").text();
@@ -64,7 +64,7 @@ fn warn_about_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     warn_about_fractions(scope.value.get("spec").unwrap_or(&NULL), spec, errors);
 }
 
-/// Checks the spec of a claim.
+/// Warns about fractional byte values in a claim's spec.
 pub fn collect_warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     warn_about_fractions(scope.value, scope.path, lines);
 }
@@ -79,7 +79,7 @@ pub fn warn_about_fractions(spec: &Value, path: &Path<'_>, lines: &mut Vec<Field
     }
 }
 
-/// Checks the status of a claim: its amounts, and the states of a resize.
+/// Validates the quantities and resize states in a claim's status.
 pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let entries = |field: &str| scope.get(field).as_map().into_iter().flatten();
     for (name, amount) in entries("capacity") {

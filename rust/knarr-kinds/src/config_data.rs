@@ -26,7 +26,7 @@ fn base64_len(text: &str) -> usize {
     (text.len() / 4 * 3).saturating_sub(padding)
 }
 
-/// Checks the object. A Secret's `data` is base64, a ConfigMap's is text; `binaryData` is always base64.
+/// Checks the total decoded size of the data, and that no key is in both `data` and `binaryData`.
 fn validate_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let secret = scope.value.get("type").is_some();
     let mut total = 0;
@@ -52,7 +52,7 @@ fn validate_size(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks the object on update: an immutable object stays immutable, with the same data.
+/// Rejects updates that change the data of an immutable object or make it mutable.
 fn validate_immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     if old.get("immutable").and_then(Value::as_bool) != Some(true) {
@@ -69,7 +69,7 @@ fn validate_immutable(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a Secret: its type requires certain keys.
+/// Checks that a Secret has the keys that its type requires.
 fn validate_secret_type(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     use base64::Engine;
     let path = scope.path.field("data");

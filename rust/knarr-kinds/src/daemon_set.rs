@@ -15,7 +15,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// A field of Kubernetes' internal DaemonSet, which is an annotation in apps/v1.
+/// The annotation that holds the template generation, a field of Kubernetes' internal DaemonSet.
 const GENERATION: &str = "deprecated.daemonset.template.generation";
 
 /// Checks that exactly one of maxUnavailable and maxSurge is non-zero.
@@ -34,7 +34,7 @@ fn validate_rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Counts the versions of a DaemonSet's template. A client may set only the initial value.
+/// Increments the template generation when the template changes. A client may set only the initial value.
 fn update_template_generation(set: &mut Value, old: Option<&Value>) {
     fn generation_of(set: &Value) -> i64 {
         set.str_at(&["metadata", "annotations", GENERATION]).parse().unwrap_or(0).max(1)

@@ -84,14 +84,14 @@ fn find_request<'v>(scope: &Scope<'v>, name: &str) -> Option<&'v Value> {
     const REQUEST_PATHS: [&[&str]; 2] = [&["requests"], &["spec", "devices", "requests"]];
     let with_requests = |frame: &'v Frame<'v>| {
         let (place, found) = REQUEST_PATHS.into_iter().find_map(|place| Some((place, frame.value.path(place)?)))?;
-        // Constraints and configurations have lists of names that are called `requests`, too.
+        // Skip constraints and configurations, whose `requests` are only lists of names.
         found.as_list()?.first().is_none_or(|one| one.as_map().is_some()).then_some((frame, place))
     };
     let (frame, place) = std::iter::successors(Some(scope.frame), |frame| frame.parent).find_map(with_requests)?;
     frame.find_by_name(place, name)
 }
 
-/// The name of a request in the claim, or of one of its alternatives: `gpu`, `gpu/large`.
+/// Checks that a name refers to a request or subrequest of the claim: `gpu`, `gpu/large`.
 fn validate_request_reference(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     let detail =
@@ -121,7 +121,7 @@ struct AttributeName {
     full: bool,
 }
 
-/// The name of an attribute or capacity of devices: `model`, `gpu.example.com/model`.
+/// Validates the name of a device attribute or capacity: `model`, `gpu.example.com/model`.
 fn validate_attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), || scope.path.text());
     if name.is_empty() {
@@ -153,7 +153,7 @@ fn validate_attribute_name(given: &AttributeName, scope: &Scope<'_>, errors: &mu
     errors.extend(formats::c_identifier(id).into_iter().map(|message| FieldError::invalid(path(), id, message)));
 }
 
-/// The name of a pool: subdomains separated by slashes.
+/// Checks that a pool name consists of DNS subdomains separated by slashes.
 fn validate_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), || scope.path.text());
     if name.is_empty() {
@@ -168,7 +168,7 @@ fn validate_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Parameters that only the driver understands: a JSON object of limited size.
+/// Checks that a driver's opaque parameters are a JSON object of limited size.
 fn validate_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.text();
     match scope.value {
@@ -212,7 +212,7 @@ fn validate_attributes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// `1.2.3-rc.1+build.5`, as defined by semver.org.
+/// Whether the text is a version as semver.org defines it, such as `1.2.3-rc.1+build.5`.
 fn is_semver(version: &str) -> bool {
     let word = |part: &str| !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
     let digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit());

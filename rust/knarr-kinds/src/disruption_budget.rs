@@ -1,4 +1,4 @@
-//! PodDisruptionBudget: it has either a minimum or a maximum.
+//! Validates `minAvailable` and `maxUnavailable` of a PodDisruptionBudget.
 
 use knarr_schema::library::Rule;
 use knarr_schema::rules::Scope;

@@ -19,7 +19,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// A valid endpoint address.
+/// Checks that an endpoint's IP address is valid and not unspecified, loopback or link-local.
 fn validate_endpoint(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let text = scope.value.as_str().unwrap_or("");
     let path = scope.path.text();

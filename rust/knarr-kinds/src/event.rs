@@ -38,7 +38,7 @@ fn validate_legacy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 }
 
 fn check(scope: &Scope<'_>, names: &FieldNames, errors: &mut Vec<FieldError>) {
-    // The name of an Event may be anything that fits into a path.
+    // An Event's name may be any valid URL path segment.
     let name = scope.value.str_at(&["metadata", "name"]);
     for message in formats::path_segment(name) {
         errors.push(FieldError::invalid(scope.path.field("metadata").child("name"), name, message));

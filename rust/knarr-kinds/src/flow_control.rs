@@ -26,7 +26,7 @@ const VERBS: [&str; 9] = ["create", "delete", "deletecollection", "get", "list",
 /// Bits of a request's hash that select its queues.
 const HASH_BITS: u32 = 60;
 
-/// Checks `distinguisherMethod`. Shown as Go's internal struct.
+/// Validates `distinguisherMethod`. The error prints Go's internal struct.
 fn validate_distinguisher(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given = scope.text("type");
     if !matches!(given, "ByNamespace" | "ByUser") {

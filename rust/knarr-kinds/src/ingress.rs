@@ -32,7 +32,7 @@ pub const NATIVES: Natives = Natives {
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 const CLASSES: &str = "ingressclasses";
-/// The maximum number of hosts to show; the rest is counted.
+/// The maximum number of hosts that a cell lists before `+ N more...`.
 const HOSTS_SHOWN: usize = 3;
 
 fn annotated_class(ingress: &Value) -> Option<&str> {
@@ -43,7 +43,7 @@ fn class_name(ingress: &Value) -> Option<&str> {
     ingress.path(&["spec", "ingressClassName"]).and_then(Value::as_str)
 }
 
-/// Checks a new Ingress: annotation and field must not both be set, unless they are equal.
+/// Checks that a new Ingress's class annotation matches `ingressClassName`, if both are set.
 fn validate_annotation(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if let (Some(old), Some(new)) = (annotated_class(scope.value), class_name(scope.value))
         && old != new
@@ -62,7 +62,7 @@ fn warn_about_annotation(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     }
 }
 
-/// A path in a domain: `acme.io/foo`.
+/// Checks that the value is a domain-prefixed path such as `acme.io/foo`.
 fn validate_domain_prefixed_path(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
     let (given, place) = (scope.value.as_str().unwrap_or(""), scope.path.text());
@@ -147,7 +147,7 @@ impl Plugin for DefaultIngressClass {
         }
     }
 
-    /// If there are several default classes, the newest is used; of equally old ones the first by name.
+    /// Sets the default class. If there are several, the newest wins, and ties go to the first by name.
     fn mutate(&self, request: &AdmissionRequest<'_>, ingress: &mut Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !has_no_class(request, ingress) {
             return Ok(());

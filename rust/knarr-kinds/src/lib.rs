@@ -118,17 +118,17 @@ fn build_behavior<B: Behavior + DeserializeOwned + 'static>(settings: serde_json
     Ok(Box::new(serde_json::from_value::<B>(settings)?))
 }
 
-/// A field's text; empty if there is none.
+/// Returns a string field, or "" if it is missing.
 fn text<'v>(value: &'v Value, field: &str) -> &'v str {
     value.get(field).and_then(Value::as_str).unwrap_or("")
 }
 
-/// A field's items; none if there is no list.
+/// Returns a list field, or an empty slice if it is missing.
 fn list<'v>(value: &'v Value, field: &str) -> &'v [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or(&[])
 }
 
-/// Indexes items by a string field. The first of equal ones wins.
+/// Indexes items by a string field. If a value repeats, the first item wins.
 fn index_by_field<'v>(items: &'v [Value], field: &str) -> BTreeMap<&'v str, &'v Value> {
     items.iter().rev().map(|item| (text(item, field), item)).collect()
 }

@@ -35,8 +35,8 @@ fn entries<'v>(item: &'v Value, field: &str) -> impl Iterator<Item = (&'v Str, Q
     map.filter_map(|(name, value)| Some((name, quantity(value)?)))
 }
 
-/// Applied to an item for containers: a missing default limit becomes the maximum; a missing default request becomes
-/// the limit, or else the minimum.
+/// Fills in a LimitRange item of type Container. The default limit falls back to the maximum, and the default request
+/// to the default limit or else the minimum.
 fn default_container_limits(item: &mut Value) {
     if text(item, "type") != "Container" {
         return;
@@ -101,7 +101,7 @@ fn validate_type_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
     errors.extend(messages.into_iter().map(|message| FieldError::invalid(path, name, message)));
 }
 
-/// The values of an item for one resource must be consistent.
+/// Checks that the minimum, maximum, defaults and ratio of one resource are consistent.
 fn validate_bounds(item: &Value, name: &str, place: &Path<'_>, errors: &mut Vec<FieldError>) {
     let of = |field: &str| item.get(field).and_then(|map| map.get(name)).and_then(quantity);
     let (least, most, ratio) = (of("min"), of("max"), of("maxLimitRequestRatio"));
@@ -254,7 +254,7 @@ fn add_missing(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
     names
 }
 
-/// The requested resources.
+/// The requests and limits of a container, pod or claim.
 struct Requirements {
     requests: Quantities,
     limits: Quantities,

@@ -1,4 +1,4 @@
-//! `matchConditions` of webhooks and policies.
+//! Validates the `matchConditions` of webhooks and policies.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,6 @@ fn validate_webhook_conditions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
     }
 }
 
-/// Checks a list of conditions.
 pub fn check(conditions: &Value, environment: &Environment, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let conditions = conditions.as_list().unwrap_or_default();
     if conditions.len() > CONDITIONS_MAX {

@@ -25,7 +25,7 @@ pub const NATIVES: Natives = Natives {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct FinalizerOptions {
-    /// Errors name each finalizer, not the list.
+    /// Report errors on each finalizer's index instead of on the list.
     #[serde(default)]
     each: bool,
 }

@@ -42,7 +42,7 @@ fn validate_end_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A network: its left-aligned address bits and its prefix length.
+/// An IP address with a prefix length.
 #[derive(Clone, Copy, PartialEq)]
 struct Network {
     address: IpAddr,

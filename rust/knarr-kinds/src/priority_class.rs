@@ -82,7 +82,7 @@ impl Plugin for Priority {
     }
 }
 
-/// A field that is missing in an update keeps its value.
+/// Restores `priority` and `preemptionPolicy` if an update omits them.
 fn admit_pod_update(request: &AdmissionRequest<'_>, pod: &mut Value) {
     for field in ["priority", "preemptionPolicy"] {
         let kept = request.old.and_then(|old| old.path(&["spec", field])).filter(|v| !v.is_null()).cloned();

@@ -19,7 +19,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Checks `roleRef` on update: a binding cannot change its role. Printed like Go's internal struct.
+/// Rejects a change of `roleRef`. The error prints Go's internal struct.
 fn validate_role_ref(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if semantic_eq(scope.value, scope.old.unwrap_or(&NULL)) {
         return;

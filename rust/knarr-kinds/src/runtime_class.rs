@@ -33,7 +33,7 @@ fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_limits(&Scope { value: &resources, old: None, ..*scope }, errors);
 }
 
-/// Checks the tolerations of a class: no two may differ only in their seconds.
+/// Rejects duplicate tolerations in a RuntimeClass, ignoring `tolerationSeconds`.
 fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let key = |one: &Value| ["key", "operator", "value", "effect"].map(|field| text(one, field).to_owned());
@@ -55,7 +55,6 @@ fn validate_tolerations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a node selector: warns about deprecated labels.
 fn warn_about_label(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     for (key, _) in scope.value.as_map().into_iter().flat_map(|map| map.iter()) {
         if let Some(words) = deprecated_label(key) {

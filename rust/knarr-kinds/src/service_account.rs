@@ -16,7 +16,7 @@ pub const NATIVES: Natives =
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 struct ServiceAccount {
-    /// The lifetime of a token in seconds; the kubelet renews it long before.
+    /// The lifetime of a token in seconds. The kubelet renews the token long before it expires.
     #[serde(default = "default_expiration_seconds")]
     expiration_seconds: i64,
 }
@@ -197,7 +197,7 @@ fn validate_mirror_pod(request: &AdmissionRequest<'_>, pod: &Value) -> Result<()
     Ok(())
 }
 
-/// Only the account's own secrets may be mounted, if its annotation says so.
+/// Checks that a pod uses only the Secrets that its ServiceAccount lists.
 fn check_mountable_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
     let allowed = index_by_field(list(account, &["secrets"]), "name");
@@ -224,8 +224,8 @@ fn check_mountable_secrets(account: &Value, pod: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the containers in `field` use only the account's Secrets in their environment. Messages call them
-/// `word`.
+/// Checks that the containers in `field` use only the account's Secrets in their environment. `word` names the
+/// container type in messages.
 fn check_env_secrets(account: &Value, pod: &Value, field: &str, word: &str) -> Result<(), String> {
     let account_name = account.str_at(&["metadata", "name"]);
     let allowed = index_by_field(list(account, &["secrets"]), "name");

@@ -36,10 +36,10 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// The prefix of the keys of ranges.
+/// The prefix of the allocation keys that reserve ServiceCIDR ranges.
 pub const KEY_PREFIX: &str = "servicecidrs/";
 
-/// An IPv4 range with space for Services.
+/// Parses an IPv4 range that Services can use: one with a prefix of 8 to 30 bits.
 pub fn parse_range(text: &str) -> Option<Network> {
     let (address, prefix) = text.split_once('/')?;
     let (address, prefix) = (address.parse().ok()?, prefix.parse().ok()?);
@@ -157,7 +157,7 @@ fn validate_changed_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks an address's parent on update: it is immutable.
+/// Rejects a change of an IPAddress's `parentRef`.
 fn validate_parent_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
         let fields = [("Group", "group"), ("Resource", "resource"), ("Namespace", "namespace"), ("Name", "name")];

@@ -13,7 +13,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Checks `updateStrategy`: one of two types, of which only RollingUpdate has a partition. Printed like Go's internal
+/// Checks that `updateStrategy` is RollingUpdate, or OnDelete without `rollingUpdate`. Errors print Go's internal
 /// structs.
 fn validate_strategy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let rolling = match scope.get("rollingUpdate") {

@@ -38,7 +38,7 @@ const ERROR_BYTES_MAX: usize = 1024;
 const PARAMETERS_MAX: usize = 512;
 const NODE_ID_MAX: usize = 256;
 
-/// The name of a driver; capital letters are allowed.
+/// Checks that a driver name is a DNS subdomain of at most 63 bytes, ignoring case.
 pub fn validate_driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (name, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     if name.is_empty() {
@@ -52,7 +52,7 @@ pub fn validate_driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// The name of a provisioner: a qualified name in lower case.
+/// Checks that a provisioner is a qualified name, ignoring case.
 fn validate_provisioner(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("").to_lowercase();
     if name.is_empty() {
@@ -66,7 +66,7 @@ fn validate_provisioner(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Parameters {
-    /// At least one is required.
+    /// Require at least one parameter.
     #[serde(default)]
     required: bool,
 }
@@ -75,7 +75,7 @@ fn size(value: &Value) -> usize {
     value.as_map().into_iter().flatten().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum()
 }
 
-/// The parameters of a class for its driver.
+/// Validates the count, keys and total size of a class's driver parameters.
 fn validate_parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = || scope.path.text();
     let count = scope.value.as_map().map_or(0, Map::len);
@@ -93,7 +93,7 @@ fn validate_parameters(given: &Parameters, scope: &Scope<'_>, errors: &mut Vec<F
     }
 }
 
-/// Checks the list of a driver's modes; errors name the list.
+/// Validates a CSIDriver's lifecycle modes. Errors are reported on the list.
 fn validate_lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const MODES: [&str; 2] = ["Persistent", "Ephemeral"];
     for mode in scope.value.as_list().unwrap_or(&[]).iter().filter_map(Value::as_str).filter(|m| !MODES.contains(m)) {
@@ -101,15 +101,14 @@ fn validate_lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Kubernetes returns an empty list of drivers as null.
+/// Replaces an empty list of drivers with null, as Kubernetes returns it.
 fn clear_empty_drivers(node: &mut Value, _: Option<&Value>) {
     if node.path(&["spec", "drivers"]).and_then(Value::as_list).is_some_and(<[Value]>::is_empty) {
         node.set_path(&["spec", "drivers"], Value::Null);
     }
 }
 
-/// Checks the drivers of a node: they are well formed and unique, and for an existing one only the number of volumes
-/// may change.
+/// Checks that a CSINode's drivers are well formed and unique, and that existing entries are unchanged.
 fn validate_node_drivers(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let drivers = scope.value.as_list().unwrap_or(&[]);
     let mut seen = BTreeSet::new();
@@ -181,7 +180,7 @@ fn validate_attachment_error(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks the spec of an attachment on update: it is immutable. Shown as Go's internal struct.
+/// Rejects a change of a VolumeAttachment's spec. The error prints Go's internal struct.
 fn validate_attachment_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old.is_some_and(|old| !semantic_eq(scope.value, old)) {
         let source = [
@@ -195,7 +194,7 @@ fn validate_attachment_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>
     }
 }
 
-/// Checks a node selector: warns about deprecated labels.
+/// Warns about deprecated node labels in a topology selector.
 fn warn_about_topology(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     let mut say = |path: String, words: String| lines.push(FieldError::invalid(path, Value::Null, words));
     let expressions = scope.path.field("matchExpressions");

@@ -103,7 +103,7 @@ fn validate_provisioner_parameters(scope: &Scope<'_>, errors: &mut Vec<FieldErro
     }
 }
 
-/// Checks a StorageClass's list of terms: labels with values, without duplicates.
+/// Checks that a StorageClass's topology terms have valid keys, at least one value per key, and no duplicates.
 fn validate_allowed_topologies(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     // Kubernetes reports an empty term as a duplicate.
     let mut seen: BTreeSet<Vec<(&str, BTreeSet<&str>)>> = BTreeSet::from([Vec::new()]);
@@ -311,7 +311,7 @@ fn class_name_cell(row: &Row<'_>) -> Value {
     if is_default(row.object) { format!("{name} (default)").into() } else { name.into() }
 }
 
-/// A claim without a class gets the default one; if there are several, the newest.
+/// Gives a claim without a class the default StorageClass, or the newest of several defaults.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct DefaultStorageClass {}

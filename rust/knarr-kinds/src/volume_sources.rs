@@ -19,10 +19,10 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// The bytes of `VOLUME:PORTAL`, which becomes the name of an iSCSI interface.
+/// The maximum length of `VOLUME:PORTAL`, which becomes the name of an iSCSI interface.
 const INTERFACE_BYTES_MAX: usize = 64;
 
-/// The three forms of RFC 3720 and RFC 3980, as Kubernetes checks them.
+/// Matches the iqn, eui and naa name formats of RFC 3720 and RFC 3980, as Kubernetes checks them.
 #[allow(clippy::expect_used, reason = "the pattern is a constant")]
 static ISCSI_NAME: LazyLock<Regex> = LazyLock::new(|| {
     let forms =
@@ -34,7 +34,7 @@ static ISCSI_NAME: LazyLock<Regex> = LazyLock::new(|| {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SourceOptions {
-    /// In a PersistentVolume, not in a pod.
+    /// Whether the source is in a PersistentVolume rather than a pod.
     persistent: bool,
 }
 
@@ -47,7 +47,7 @@ fn validate_iscsi_name(of: &SourceOptions, scope: &Scope<'_>, errors: &mut Vec<F
     }
 }
 
-/// Checks a pod's volume, or to the spec of a PersistentVolume.
+/// Checks the length of `VOLUME:PORTAL` in a pod's volume or a PersistentVolume's spec.
 fn validate_iscsi_length(of: &SourceOptions, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let portal = scope.value.str_at(&["iscsi", "targetPortal"]);
     let name = match scope.frame.parent {
@@ -91,7 +91,7 @@ fn validate_flex_option(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a pod's CSI source. Kubernetes' errors omit the reference from the path.
+/// Validates the Secret name in a pod's CSI volume. Kubernetes omits `nodePublishSecretRef` from the error path.
 fn validate_csi_secret_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.str_at(&["nodePublishSecretRef", "name"]);
     let messages = formats::dns1123_subdomain(name).into_iter().filter(|_| !name.is_empty());

@@ -24,7 +24,7 @@ pub const NATIVES: Natives = Natives {
 const OPERATIONS: [&str; 5] = ["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const REVIEW_VERSIONS: &str = "v1, v1beta1";
 
-/// A domain with at least three parts.
+/// Checks that a webhook's name is a domain with at least three segments.
 fn validate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (path, name) = (scope.path.text(), scope.value.as_str().unwrap_or(""));
     let invalid = formats::dns1123_subdomain(name);
@@ -42,7 +42,7 @@ fn texts<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     list(value, field).iter().map(|one| one.as_str().unwrap_or("")).collect()
 }
 
-/// An element of a webhook's `rules`, or of a policy's `resourceRules`.
+/// Validates an item of a webhook's `rules` or a policy's `resourceRules`.
 fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (rule, path) = (scope.value, scope.path);
     validate_wildcard(rule, "operations", "operations", path, errors);
@@ -66,7 +66,7 @@ fn validate_admission_rule(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A list that must not be empty, and that has no other items beside `*`.
+/// Checks that a list is not empty, and that `*`, if present, is its only item.
 fn validate_wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = texts(rule, field);
     if given.is_empty() {
@@ -78,7 +78,7 @@ fn validate_wildcard(rule: &Value, field: &str, others: &str, path: &Path<'_>, e
     }
 }
 
-/// `pods`, `pods/log`, `pods/*`, `*/scale`, `*`, `*/*`: none may include another.
+/// Checks that no resource pattern (`pods`, `pods/log`, `pods/*`, `*/scale`, `*`, `*/*`) covers another.
 fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = texts(rule, "resources");
     if given.is_empty() {
@@ -123,7 +123,7 @@ fn validate_resources(rule: &Value, path: &Path<'_>, errors: &mut Vec<FieldError
     }
 }
 
-/// The versions of AdmissionReview that a webhook understands. knarr must know one of them.
+/// Checks that a webhook accepts at least one AdmissionReview version that knarr supports.
 fn validate_review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (given, path) = (scope.value.as_list().unwrap_or_default(), scope.path);
     if given.is_empty() {
@@ -157,7 +157,7 @@ pub(crate) fn has_known_version(versions: &Value) -> bool {
     given.any(|version| REVIEW_VERSIONS.split(", ").any(|known| known == version))
 }
 
-/// `clientConfig`: a URL or a Service.
+/// Checks that `clientConfig` has either a valid URL or a valid Service.
 fn validate_client(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_client(scope.value, scope.path, errors);
 }
@@ -221,7 +221,7 @@ fn check_service(service: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
     if !given.starts_with('/') {
         invalid("must start with a '/'".to_owned());
     }
-    // The first character is skipped even if it is no slash, as Kubernetes does.
+    // Skip the first character even if it is not a slash, as Kubernetes does.
     let mut rest = given.chars();
     rest.next();
     let rest = rest.as_str();

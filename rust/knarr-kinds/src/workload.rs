@@ -29,7 +29,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// A number that is not negative, or a percentage.
+/// Checks that the value is a non-negative integer or a percentage.
 fn validate_int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
         Value::Str(text) => {
@@ -44,7 +44,7 @@ fn validate_int_or_percent(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Numbers or percentages of pods, of which none exceeds 100 %.
+/// Checks that each field is a non-negative integer or a percentage of at most 100.
 pub fn validate_percent_bounds(scope: &Scope<'_>, fields: &[&str], errors: &mut Vec<FieldError>) {
     for field in fields {
         let path = scope.path.field(field);
@@ -66,7 +66,7 @@ pub fn number(value: &Value) -> i64 {
     }
 }
 
-/// RollingUpdate of a Deployment: both values are valid and not both zero, and at most 100 % are unavailable.
+/// Checks that a Deployment's maxUnavailable (at most 100%) and maxSurge are valid and not both zero.
 fn validate_rolling_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (unavailable, surge) = (scope.get("maxUnavailable"), scope.get("maxSurge"));
     for (field, value) in [("maxUnavailable", unavailable), ("maxSurge", surge)] {
@@ -165,7 +165,7 @@ struct StrategyTypes {
     types: Vec<String>,
 }
 
-/// Checks a strategy with an unknown type; Kubernetes prints the whole strategy, like Go's internal struct.
+/// Reports an unknown strategy type. As in Kubernetes, the error prints the whole strategy as Go's internal struct.
 fn validate_strategy_type(given: &StrategyTypes, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut shown = knarr_value::Map::new();
     shown.insert("Type", scope.text("type"));

@@ -4,7 +4,7 @@ use knarr_schema::table::Row;
 use knarr_schema::table::cells::list;
 use knarr_value::Value;
 
-/// If there are more metrics, the rest is only counted.
+/// The maximum number of metrics that a cell lists before `+ N more...`.
 const METRICS_SHOWN_MAX: usize = 2;
 const UNKNOWN: &str = "<unknown>";
 

@@ -38,7 +38,7 @@ const SOURCES: [(&str, &str); 5] = [
     ("ContainerResource", "containerResource"),
 ];
 
-/// Checks a metric: the field of its type is set, and no other.
+/// Checks that a metric sets only the source field that matches its type.
 fn validate_metric_spec(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let given: Vec<&str> =
         SOURCES.iter().map(|(_, field)| *field).filter(|field| !scope.get(field).is_null()).collect();
@@ -72,7 +72,7 @@ fn validate_scale_target(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(FieldError::invalid(path.child("apiVersion"), version, why));
 }
 
-/// A group and a version, or only a version.
+/// Checks that the value is `group/version` or `version`.
 fn validate_group_version(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let version = scope.value.as_str().unwrap_or("");
     if version.matches('/').count() > 1 {
@@ -81,12 +81,10 @@ fn validate_group_version(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// The name of a resource that containers can request.
 fn validate_resource(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_container_resource_name(scope.value.as_str().unwrap_or(""), &scope.path.text(), errors);
 }
 
-/// An amount greater than zero.
 fn validate_positive(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(amount) = scope.value.as_str().and_then(|text| Quantity::parse(text).ok()) else { return };
     if amount.is_zero() || amount.is_negative() {

@@ -29,9 +29,9 @@ enum FieldType {
     Struct,
 }
 
-/// A field of a metric: its name in v1, its path in v2, and whether v1 always shows it.
+/// A metric field: its v1 name, its v2 path, its type, and whether v1 always writes it.
 type Field = (&'static str, &'static [&'static str], FieldType, bool);
-/// A metric's type, and its v1 description in the spec and in the status.
+/// A metric source: its type, its field name, and its field mappings for the spec and for the status.
 type Source = (&'static str, &'static str, &'static [Field], &'static [Field]);
 
 use FieldType::{Number, Quantity, Struct, Text};
@@ -142,7 +142,7 @@ fn keep_annotations(hpa: &mut Value, old: Option<&Value>, notes: [&str; 2]) {
     to_v1(hpa);
 }
 
-/// Applied to the spec of v2: if any part of the scaling behavior is set, the rest gets defaults.
+/// Fills in the defaults of a v2 spec's `behavior`, if it has one.
 pub fn default_behavior(spec: &mut Value) {
     let Some(behavior) = spec.get_mut("behavior").filter(|behavior| !behavior.is_null()) else { return };
     let policy = |kind: &str, value: i64| value!({"type": kind, "value": value, "periodSeconds": 15});
@@ -273,7 +273,7 @@ fn take_annotations(hpa: &mut Value) -> Map {
     notes
 }
 
-/// A field that is a struct. It is created if it is missing.
+/// Returns the map in a field, creating it if it is missing.
 fn field_map<'v>(value: &'v mut Value, name: &str) -> &'v mut Map {
     field_map_value(value, name).make_map()
 }
@@ -318,7 +318,7 @@ fn metric_to_v2(metric: &Value, status: bool) -> Option<Value> {
     Some(made)
 }
 
-/// v1 does not name the type of a metric's target. It follows from the fields that are set.
+/// Infers a metric's target type, which v1 lacks, from the fields that are set.
 fn target_type(source: &str, out: &Value) -> &'static str {
     let given = |name: &str| out.path(&["target", name]).is_some();
     match source {
@@ -329,7 +329,7 @@ fn target_type(source: &str, out: &Value) -> &'static str {
     }
 }
 
-/// The value, if it has this form.
+/// Returns the canonical value if it has the expected type.
 fn check_type(value: &Value, form: FieldType) -> Option<Value> {
     match (form, value) {
         (Text, Value::Str(_)) | (Number, Value::Int(_)) | (Struct, Value::Map(_)) => Some(value.clone()),
@@ -356,7 +356,7 @@ fn metric_to_v1(metric: &Value, status: bool) -> Value {
     made
 }
 
-/// Go's names start with capital letters, and Go writes every field.
+/// Converts `behavior` to the JSON of Go's internal struct: capitalized names, and every field present.
 fn behavior_to_go(behavior: &Value) -> Value {
     let policy = |policy: &Value| {
         let number = |name: &str| policy.get(name).cloned().unwrap_or(Value::Int(0));

@@ -13,7 +13,7 @@ use crate::{text, webhook};
 
 const NULL: &Value = &Value::Null;
 
-/// On an update, `old` is the stored definition.
+/// Validates `spec.conversion`. On an update, `old` is the stored definition.
 pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let given = spec.get("conversion").unwrap_or(NULL);
     if given.is_null() {
@@ -48,7 +48,7 @@ pub fn check(spec: &Value, old: Option<&Value>, path: &Path<'_>, errors: &mut Ve
         errors.push(FieldError::required(config_path.text(), "required when strategy is set to Webhook"));
     } else {
         webhook::check_client(config, &config_path, errors);
-        // An invalid CA bundle is accepted until the definition is established, but keeps it from becoming so.
+        // Reject an invalid CA bundle only in an established definition. Before that, it only blocks establishment.
         let must = old.is_some_and(is_established) && ca_bundle_error(before("clientConfig")).is_none();
         if let Some(why) = ca_bundle_error(config).filter(|_| must) {
             let bundle = config.get("caBundle").cloned().unwrap_or_default();
@@ -110,7 +110,7 @@ fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// The first element of DER: its tag, its content, and what follows it.
+/// Splits off the first DER element. Returns its tag, its content and the remaining bytes.
 fn read_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[tag, length], rest) = der.split_first_chunk::<2>()?;
     let (length, rest) = if length < 0x80 {

@@ -40,7 +40,7 @@ fn is_true(value: &Value, field: &str) -> bool {
     value.get(field).and_then(Value::as_bool) == Some(true)
 }
 
-/// Whether its kind was ever served.
+/// Whether the definition has the condition Established=True.
 fn is_established(definition: &Value) -> bool {
     let conditions = definition.path(&["status", "conditions"]).and_then(Value::as_list).unwrap_or_default();
     conditions.iter().any(|one| text(one, "type") == "Established" && text(one, "status") == "True")
@@ -152,7 +152,7 @@ fn approval_state(definition: &Value) -> Approval {
     }
 }
 
-/// Kubernetes' own groups are protected by an annotation.
+/// Requires the `api-approved.kubernetes.io` annotation for groups under k8s.io and kubernetes.io.
 fn validate_approval(new: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
     let group = new.str_at(&["spec", "group"]);
     let within = |domain: &str| group == domain || group.strip_suffix(domain).is_some_and(|rest| rest.ends_with('.'));
@@ -181,7 +181,7 @@ fn dns_label_error(value: &str) -> Option<String> {
     (!errors.is_empty()).then(|| errors.join(","))
 }
 
-/// A deleted definition remains until all objects of its kind are gone.
+/// Keeps a deleted definition, with a finalizer, until all objects of its kind are gone.
 #[derive(Deserialize)]
 struct DefinitionBehavior {}
 

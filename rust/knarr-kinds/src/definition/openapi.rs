@@ -17,7 +17,7 @@ const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "st
 /// Restrictions that depend on a schema's position.
 #[derive(Clone, Copy)]
 struct SchemaContext<'a> {
-    /// The reason why a default is forbidden here, if it is.
+    /// If set, defaults are forbidden here, for this reason.
     no_default: Option<&'a str>,
     /// The schema is within apiVersion, kind or metadata.
     in_meta: bool,
@@ -45,7 +45,7 @@ pub fn check(given: &Value, status: bool, path: &Path<'_>, errors: &mut Vec<Fiel
     }
 }
 
-/// With a status subresource, the status is validated alone, so the root may not have constraints across fields.
+/// Rejects cross-field constraints at the root, because a status subresource is validated on its own.
 fn validate_root(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const ALLOWED: [(&str, &str); 22] = [
         ("Description", "description"),
@@ -168,7 +168,7 @@ fn validate_supported(schema: &Value, path: &Path<'_>, place: SchemaContext<'_>,
     }
 }
 
-/// `x-kubernetes-map-type` and `x-kubernetes-list-type`.
+/// Validates the map-type, list-type and preserve-unknown-fields extensions.
 fn validate_extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     if schema.get("x-kubernetes-preserve-unknown-fields") == Some(&Value::Bool(false)) {
         let here = path.child("x-kubernetes-preserve-unknown-fields");
@@ -208,7 +208,7 @@ fn validate_extensions(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldEr
     }
 }
 
-/// The keys of a list that is a map.
+/// Validates `x-kubernetes-list-map-keys` against the schema of the list's items.
 fn validate_map_keys(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let keys: Vec<&str> = list(schema, "x-kubernetes-list-map-keys").iter().filter_map(Value::as_str).collect();
     let (kind, typed) = (text(schema, "x-kubernetes-list-type"), path.child("x-kubernetes-list-type"));

@@ -21,7 +21,7 @@ const SCHEMA_COST_MAX: u64 = 100_000_000;
 const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 const REASONS: [&str; 4] = ["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
 
-/// Checks the texts of the rules at a schema.
+/// Validates the string fields of a schema's CEL rules, without compiling them.
 pub fn validate_texts(schema: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     let here = path.field(RULES);
     for (index, rule) in list(schema, RULES).iter().enumerate() {

@@ -197,7 +197,7 @@ pub fn validate_immutable_fields(spec: &Value, old: &Value, path: &Path<'_>, err
     }
 }
 
-/// A path such as `.spec.replicas`.
+/// Checks that a path starts with a dot, like `.spec.replicas`, and returns whether it does.
 fn validate_simple_path(given: &str, path: String, errors: &mut Vec<FieldError>) -> bool {
     if given.starts_with('.') {
         return true;
@@ -250,7 +250,7 @@ fn check_columns(version: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>)
     }
 }
 
-/// The schema that a path such as `.spec.color` leads to. Errors: Kubernetes' reason.
+/// Returns the type of the field at a path such as `.spec.color`, or Kubernetes' error message.
 fn schema_at(root: &Node, json_path: &str) -> Result<knarr_schema::custom::node::Kind, String> {
     use knarr_schema::custom::node::Child;
     let mut rest = json_path;

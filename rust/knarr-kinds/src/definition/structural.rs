@@ -22,7 +22,7 @@ enum Level {
 pub fn check(schema: &Value, path: &Path<'_>) -> Vec<FieldError> {
     let mut errors = Vec::new();
     validate_invariants(schema, Level::Root, path, &mut errors);
-    // Only the alternatives at the root are compared with the structure, as in Kubernetes.
+    // As in Kubernetes, check completeness only for the root's combinators.
     validate_completeness(schema, schema, path, path, &mut errors);
     errors.sort_by_cached_key(ToString::to_string);
     errors
@@ -33,7 +33,7 @@ pub fn properties(schema: &Value) -> impl Iterator<Item = (&str, &Value)> {
     schema.get("properties").and_then(Value::as_map).into_iter().flatten().map(|(name, inner)| (name.as_str(), inner))
 }
 
-/// A part of a schema that is a schema itself, not a boolean or a list.
+/// Returns the named field if it is a schema object, not a boolean or a list.
 pub fn subschema<'s>(schema: &'s Value, name: &str) -> Option<&'s Value> {
     schema.get(name).filter(|inner| inner.as_map().is_some())
 }
@@ -125,7 +125,7 @@ fn validate_resource_fields(schema: &Value, level: Level, object: bool, path: &P
     }
 }
 
-/// `[{type: integer}, {type: string}]`
+/// Whether the alternatives are exactly `[{type: integer}, {type: string}]`.
 fn is_int_or_string(alternatives: &[Value]) -> bool {
     let only = |one: &Value, kind: &str| text(one, "type") == kind && one.as_map().is_some_and(|map| map.len() == 1);
     matches!(alternatives, [first, second] if only(first, "integer") && only(second, "string"))

@@ -9,7 +9,7 @@ use knarr_value::duration;
 /// Every name in the IANA time zone database, like in Go's copy of it.
 const TIME_ZONES: &str = include_str!("time_zones.txt");
 
-/// The times of a schedule.
+/// A parsed cron schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Schedule {
     At(Fields),
@@ -33,7 +33,7 @@ pub struct Fields {
 struct Bounds {
     min: u64,
     max: u64,
-    /// The first name stands for `min`.
+    /// Names for the values from `min` upward, such as `jan` or `sun`.
     names: &'static [&'static str],
 }
 
@@ -108,7 +108,7 @@ impl Fields {
 }
 
 impl Bounds {
-    /// The values of a field's ranges, and whether one of them is a star.
+    /// Parses a cron field into a bit set. Also returns whether the field contains a wildcard.
     fn bits(&self, field: &str) -> Result<(u64, bool), String> {
         let (mut bits, mut star) = (0, false);
         for range in field.split(',').filter(|range| !range.is_empty()) {
@@ -119,7 +119,7 @@ impl Bounds {
         Ok((bits, star))
     }
 
-    /// `*`, `5`, `1-5`, and with a step `*/2`, `1-9/2`, `5/15` (from 5 on).
+    /// Parses `*`, `5` or `1-5`, optionally with a step: `*/2`, `1-9/2`, `5/15` (starting at 5).
     fn parse_range(&self, text: &str) -> Result<(u64, bool), String> {
         let parts: Vec<&str> = text.split('/').collect();
         let limits: Vec<&str> = parts[0].split('-').collect();
@@ -169,7 +169,7 @@ impl Bounds {
     }
 }
 
-/// A number as Go's `strconv.Atoi` reads it.
+/// Parses a non-negative number, with the error messages of Go's `strconv.Atoi`.
 fn parse_number(text: &str) -> Result<u64, String> {
     use std::num::IntErrorKind::{NegOverflow, PosOverflow};
     match text.parse::<i64>() {

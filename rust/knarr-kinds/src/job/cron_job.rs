@@ -36,7 +36,7 @@ pub fn validate_time_zone(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if name.eq_ignore_ascii_case("Local") {
         refuse("timeZone must be an explicit time zone as defined in https://www.iana.org/time-zones".into());
     }
-    // For Go, "Local" is the machine's time zone.
+    // Go accepts "Local" as the machine's time zone, so do not also report it as unknown.
     if name != "Local" && !is_time_zone(name) {
         refuse(format!("unknown time zone {name}"));
     }

@@ -35,7 +35,7 @@ fn add_labels(job: &mut Value, path: &[&str], labels: &[(&str, &String)]) {
     set_or_remove(job, &path, Value::Map(map));
 }
 
-/// A Job without labels gets those of its pods.
+/// Copies the pod template's labels to a Job that has none.
 pub fn default_labels(job: &mut Value, _: Option<&Value>) {
     if is_unset(job.path(&["metadata", "labels"]).unwrap_or(&NULL)) {
         let labels = job.path(&["spec", "template", "metadata", "labels"]).unwrap_or(&NULL).clone();

@@ -111,7 +111,7 @@ pub fn validate_scheduling(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks a Job: a generated selector and its labels must match this Job and no other.
+/// Checks that a Job's generated selector and labels match only this Job.
 pub fn validate_generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     let (metadata, spec) = (scope.get("metadata"), scope.get("spec"));
     let selector = spec.get("selector").unwrap_or(&NULL);
@@ -146,7 +146,7 @@ pub fn validate_generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks a Job: the index is appended to the host names of an indexed Job's pods, so they must be short enough.
+/// Checks that an indexed Job's name plus its highest index is still a valid pod hostname.
 pub fn validate_host_names(scope: &Scope<'_>, errors: &mut Errors) {
     let (name, spec) = (text(scope.get("metadata"), "name"), scope.get("spec"));
     let completions = spec.get("completions").and_then(Value::as_i64).unwrap_or(0);
@@ -159,7 +159,7 @@ pub fn validate_host_names(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks `managedBy` if it is set: `domain/path`.
+/// Checks that `managedBy` has the form `domain/path`.
 pub fn validate_managed_by(scope: &Scope<'_>, errors: &mut Errors) {
     let (given, path) = (scope.value.as_str().unwrap_or(""), scope.path.text());
     match given.split_once('/') {
@@ -326,7 +326,7 @@ pub fn validate_success_policy(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// The number of indexes in `1,3-5,7`. Errors: why the list is invalid for a Job with this many completions.
+/// Counts the indexes in a list such as `1,3-5,7`. Fails if it is malformed or an index is not below `completions`.
 pub(super) fn count_indexes(indexes: &str, completions: i64) -> Result<i64, String> {
     let (mut total, mut last) = (0, None);
     if indexes.is_empty() {
@@ -364,7 +364,6 @@ pub(super) fn parse_interval(interval: &str, completions: i64) -> Result<(i64, i
     }
 }
 
-/// Whether a status has this condition.
 pub(super) fn is_true(status: &Value, condition: &str) -> bool {
     list(status, "conditions").iter().any(|c| text(c, "type") == condition && text(c, "status") == "True")
 }

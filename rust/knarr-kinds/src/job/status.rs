@@ -102,7 +102,7 @@ fn validate_uncounted(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// The conditions Complete and Failed, and the related times.
+/// Checks that Complete and Failed agree with the other conditions and with the timestamps.
 fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     let complete = update.has_condition("Complete");
     let turned = update.condition_changed("Complete");
@@ -144,7 +144,7 @@ fn validate_terminal_conditions(update: &Update<'_>, errors: &mut Vec<FieldError
     }
 }
 
-/// A finished Job must have no uncounted pods.
+/// Checks that a finished Job has a start time and no active, terminating or uncounted pods.
 fn validate_finished(update: &Update<'_>, errors: &mut Vec<FieldError>) {
     if !TERMINAL_CONDITIONS.iter().any(|condition| update.has_condition(condition)) {
         return;

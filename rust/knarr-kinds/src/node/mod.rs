@@ -37,7 +37,7 @@ pub const NATIVES: Natives = Natives {
     ..Natives::NONE
 };
 
-/// Checks a Node: its taints, which Kubernetes' errors place below `metadata`.
+/// Validates a Node's taints. As in Kubernetes, errors are reported under `metadata`.
 fn validate_taints(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let list = metadata.field("taints");

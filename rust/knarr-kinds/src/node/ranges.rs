@@ -29,7 +29,7 @@ const PREFIX: &str = "podcidrs/";
 const ADDED_RANGES_ANNOTATION: &str = "knarr.dev/pod-ranges";
 /// The runtime of a hollow node (in `status.nodeInfo.containerRuntimeVersion`).
 const HOLLOW_RUNTIME: &str = "hollow://";
-/// The number of remembered offers, far more than the Nodes that a master creates at once.
+/// The number of recent range offers to remember, far more than the Nodes that a master creates at once.
 const OFFERS_MAX: usize = 4096;
 const RANDOM_TRIES: usize = 32;
 
@@ -40,7 +40,7 @@ pub struct PodCidrAllocator {
     ranges: Option<(Cidr, u8)>,
     /// The index of the range to try next.
     turn: AtomicU64,
-    /// Recent offers: half of the hash of a Node's uid, and the first address of the range.
+    /// The ranges recently offered to Nodes. Each entry packs 32 bits of the uid's hash and the range's first address.
     offered: Vec<AtomicU64>,
 }
 
@@ -89,7 +89,7 @@ impl Cidr {
         1 << (32 - u32::from(prefix.min(32)))
     }
 
-    /// The first address after it.
+    /// The exclusive end of the range.
     fn end(self) -> u64 {
         u64::from(self.first) + Self::address_count(self.prefix)
     }
@@ -102,7 +102,7 @@ impl Cidr {
         format!("{PREFIX}{self}")
     }
 
-    /// Whether a Node holds any of its addresses. Ranges from an earlier setting can be larger or smaller.
+    /// Whether a Node holds an overlapping range. Ranges from an earlier setting can be larger or smaller.
     fn is_taken(self, cluster: &dyn Cluster) -> bool {
         let address = Ipv4Addr::from(self.first);
         let is_held = |prefix| cluster.holder(&Self::new(address, prefix).key()).is_some();
@@ -167,7 +167,7 @@ fn added_networks(cluster: &dyn Cluster, size: u8) -> Vec<Cidr> {
     listed.filter(|network| (8..=size).contains(&network.prefix)).collect()
 }
 
-/// Whether its pods have a network. A Node without a reported status is not running yet; it gets its range later.
+/// Whether the Node runs real pods. A Node that has not reported its status yet gets its range later.
 fn needs_pod_cidr(node: &Value) -> bool {
     let runtime = node.str_at(&["status", "nodeInfo", "containerRuntimeVersion"]);
     !runtime.is_empty() && !runtime.starts_with(HOLLOW_RUNTIME)
@@ -204,7 +204,7 @@ impl Behavior for PodCidrAllocator {
         // Ignore ranges of another address family and invalid ones, because they are not from this cluster's network.
         for one in asked.iter().filter_map(|text| Cidr::parse(text)) {
             if !networks.iter().any(|all| one.overlaps(*all)) {
-                // Never rejected, but reserved if possible: its network may be added later.
+                // Accept a range outside the pod networks, and reserve it if possible: its network may be added later.
                 claims.take.extend((one.prefix == size && !one.is_taken(cluster)).then(|| one.key()));
                 continue;
             }
@@ -228,7 +228,7 @@ impl Behavior for PodCidrAllocator {
 
     fn release(&self, cluster: &dyn Cluster, node: &Value) -> Claims {
         let keys = pod_cidrs(node).into_iter().filter_map(Cidr::parse).map(Cidr::key);
-        // A Node that had a range before ranges were recorded must not release another Node's.
+        // Release only keys that this Node holds: if it predates reservations, another Node may hold its range.
         let own = keys.filter(|key| cluster.holder(key).as_deref() == Some(metadata::name(node)));
         Claims { release: own.collect(), ..Claims::default() }
     }

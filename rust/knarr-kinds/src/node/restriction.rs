@@ -27,7 +27,7 @@ const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["metadata", "managedFields"],
 ];
 
-/// Volumes and projections that read objects of the API, even if they name none.
+/// Volume and projection types that read API objects, even without naming any, and their names in errors.
 const API_SOURCES: [(&str, &str); 10] = [
     ("configMap", "configmaps"),
     ("secret", "secrets"),
@@ -56,7 +56,7 @@ const KUBELET_LABELS: &[&str] = &[
     "topology.kubernetes.io/zone",
 ];
 
-/// The node of a user: None if the user is not a node, empty if its name is invalid.
+/// The name of the requesting node, which may be empty, or None if the user is not a node.
 fn node_of<'u>(request: &'u AdmissionRequest<'_>) -> Option<&'u str> {
     let name = request.user.name.strip_prefix("system:node:")?;
     request.user.groups.iter().any(|group| group == "system:nodes").then_some(name)
@@ -211,7 +211,7 @@ fn admit_resource_slice(request: &AdmissionRequest<'_>, node: &str, value: &Valu
     let verb = match request.operation {
         Operation::Create => "create",
         Operation::Delete => "delete",
-        // The authorizer has checked the node, which is immutable.
+        // Allow updates: the authorizer has checked `nodeName`, which is immutable.
         Operation::Update => return Ok(()),
     };
     if request.old.unwrap_or(value).str_at(&["spec", "nodeName"]) == node {

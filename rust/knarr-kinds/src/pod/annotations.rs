@@ -26,7 +26,7 @@ fn annotation<'v>(pod: &'v Value, key: &str) -> Option<&'v str> {
     pod.path(&["metadata", "annotations", key])?.as_str()
 }
 
-/// Checks a Pod.
+/// Validates a Pod's annotations. Mirror pod and AppArmor annotations are immutable.
 pub fn validate_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let metadata = scope.path.field("metadata");
     let path = metadata.field("annotations");

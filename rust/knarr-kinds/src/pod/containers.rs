@@ -62,7 +62,7 @@ pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldErro
     }
 }
 
-/// Checks a container: each `envFrom` has exactly one source. Kubernetes' error names the list.
+/// Checks that each `envFrom` has exactly one valid source. Kubernetes reports a wrong count on the list.
 pub fn validate_env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.path.field("envFrom");
     for (index, source) in scope.get("envFrom").as_list().unwrap_or(&[]).iter().enumerate() {
@@ -96,7 +96,6 @@ pub fn validate_env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a container: its resize policy.
 pub fn validate_resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("resizePolicy");
     let never = scope.frame.parent.and_then(|f| f.value.get("restartPolicy")).and_then(Value::as_str) == Some("Never");
@@ -165,7 +164,7 @@ pub fn validate_escalation_capabilities(scope: &Scope<'_>, errors: &mut Vec<Fiel
     }
 }
 
-/// Checks the init containers, which are checked one by one. Kubernetes' errors name the first in any case.
+/// Checks the host ports of each init container separately. As in Kubernetes, errors always have index 0.
 pub fn validate_init_host_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for container in scope.value.as_list().unwrap_or(&[]).iter().filter(|container| container.get("ports").is_some()) {
         validate_host_ports(&Scope { value: &Value::List(vec![container.clone()]), old: None, ..*scope }, errors);

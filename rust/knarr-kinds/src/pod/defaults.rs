@@ -5,7 +5,7 @@ use knarr_value::{Map, Str, Value};
 
 use crate::sort;
 
-/// Missing requests of a container become its limits.
+/// Defaults each container's missing requests to its limits.
 pub fn default_container_requests(pod: &mut Value) {
     for_each_container(pod, |container| {
         if let Some(resources) = container.get_mut("resources") {
@@ -14,7 +14,7 @@ pub fn default_container_requests(pod: &mut Value) {
     });
 }
 
-/// With the host's network, the host port equals the container port.
+/// Defaults each hostPort to its containerPort if the pod uses the host network.
 pub fn default_host_ports(pod: &mut Value) {
     if pod.path(&["spec", "hostNetwork"]).and_then(Value::as_bool) == Some(true) {
         for_each_container(pod, default_host_network_ports);
@@ -28,7 +28,7 @@ fn for_each_container(pod: &mut Value, mut f: impl FnMut(&mut Value)) {
     }
 }
 
-/// Applied to a container or an image volume: Always for `:latest` or no tag, else IfNotPresent.
+/// Defaults the pull policy of a container or image volume: Always for `:latest` or no tag, else IfNotPresent.
 pub fn default_image_pull_policy(value: &mut Value) {
     let Some(map) = value.as_map_mut() else { return };
     let (policy, image) = match map.contains_key("reference") {
@@ -63,7 +63,7 @@ fn tag_is_latest(image: &str) -> bool {
     } else {
         last
     };
-    // Only a valid reference has a tag, and repositories are lower case.
+    // An empty or uppercase repository name makes the reference invalid.
     !path.is_empty() && !path.bytes().any(|b| b.is_ascii_uppercase())
 }
 
@@ -91,7 +91,7 @@ fn requests_from_limits(resources: &mut Value) {
     }
 }
 
-/// Pod-level requests, from the pod's limits and its containers' requests.
+/// Defaults the pod-level requests from the containers' requests, or else from the pod's limits.
 pub fn default_pod_level_requests(pod: &mut Value) {
     let limits = match pod.path(&["spec", "resources", "limits"]).and_then(Value::as_map) {
         Some(limits) if !limits.is_empty() => limits.clone(),

@@ -6,7 +6,7 @@ use knarr_value::Value;
 
 use super::CONTAINER_LISTS;
 
-/// Paths to the fields. A step that reaches a list continues in each item.
+/// The paths of feature-gated PodSpec fields. A path through a list applies to each item.
 const GATED_SPEC_FIELDS: [&[&str]; 5] = [
     &["ephemeralContainers", "restartPolicy"],
     &["ephemeralContainers", "restartPolicyRules"],
@@ -34,7 +34,7 @@ pub fn drop_status_fields(status: &mut Value) {
 /// Drops the gated fields of a Pod or a pod template.
 pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
     let Some(place) = POD_SPEC_PATHS.into_iter().find(|place| object.path(place).is_some()) else { return };
-    // A controller finds its objects by comparing templates, so an owned template must stay equal to its owner's.
+    // Leave owned templates unchanged, because a controller finds its objects by comparing them with its own template.
     if place.contains(&"template") && object.path(&["metadata", "ownerReferences"]).is_some() {
         return;
     }
@@ -49,8 +49,7 @@ pub fn drop_fields(object: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// `serviceAccount` is the deprecated name of `serviceAccountName`, which wins. A stored difference stays until one of
-/// them changes.
+/// Copies `serviceAccountName` to its deprecated alias `serviceAccount`, unless an update changes neither.
 fn align_service_account(spec: &mut Value, old: Option<&Value>) {
     const FIELDS: [&str; 2] = ["serviceAccountName", "serviceAccount"];
     let unchanged = old.is_some_and(|old| FIELDS.iter().all(|field| old.get(field) == spec.get(field)));

@@ -4,7 +4,7 @@ use knarr_schema::rules::{Frame, Scope};
 use knarr_schema::{FieldError, formats};
 use knarr_value::Value;
 
-/// Checks an HTTPGetAction; errors name the list.
+/// Validates the header names of an HTTPGetAction. Errors are reported on the list.
 pub fn validate_header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     for header in scope.get("httpHeaders").as_list().unwrap_or(&[]) {
         let name = header.get("name").and_then(Value::as_str).unwrap_or("");
@@ -14,8 +14,7 @@ pub fn validate_header_names(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks a sleep: it must not exceed the pod's grace period. The surrounding groups are handler, lifecycle, container
-/// and PodSpec.
+/// Checks that a sleep handler does not exceed the grace period, which is read from the enclosing PodSpec.
 pub fn validate_sleep_seconds(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut frame: Option<&Frame<'_>> = Some(scope.frame);
     let mut grace = None;

@@ -11,7 +11,7 @@ use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, formats};
 use knarr_value::{Map, Str, Value, value};
 
-/// Terms of required affinity are in the list itself, those of preferred affinity one level lower.
+/// The two lists of affinity terms. Preferred terms are nested under `podAffinityTerm`.
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
 const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
@@ -46,7 +46,7 @@ fn list<'v>(value: &'v mut Value, field: &str) -> &'v mut [Value] {
     }
 }
 
-/// A term without a selector matches nothing, so it stays as it is.
+/// Adds a selector requirement for each label key in `field`. A term without a selector is left to match nothing.
 fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str) {
     let keys = term.get(field).and_then(Value::as_list).unwrap_or_default();
     let keys = keys.iter().filter_map(Value::as_str);
@@ -66,8 +66,8 @@ fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str)
     }
 }
 
-/// Checks an affinity term or a spread constraint. The selector of a pod already has the merged keys, so one of them is
-/// a conflict only if the selector has it twice.
+/// Validates the label keys of an affinity term or spread constraint. A pod's selector already contains the merged
+/// keys, so a key conflicts only if the selector has it twice.
 pub fn check(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let keys = |field: &str| crate::list(scope.value, field).iter().map(|key| key.as_str().unwrap_or(""));
     let selector = scope.get("labelSelector");

@@ -1,4 +1,4 @@
-//! Seccomp and AppArmor profiles can be named twice: in a security context, and in an older annotation.
+//! Reconciles the seccomp and AppArmor profiles in security contexts with those in legacy annotations.
 
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;
@@ -15,12 +15,12 @@ pub const APPARMOR_FIELD: &str = "appArmorProfile";
 const SECCOMP_FIELD: &str = "seccompProfile";
 const APPARMOR_NAME_BYTES_MAX: usize = 4095;
 
-/// A profile in the security context of a PodSpec or a container.
+/// Returns a profile from the security context of a PodSpec or container.
 pub fn find<'v>(holder: &'v Value, field: &str) -> Option<&'v Value> {
     holder.path(&["securityContext", field])
 }
 
-/// The profile that an annotation names.
+/// Converts a legacy annotation's value to a profile.
 fn parse(annotation: &str) -> Option<Value> {
     match annotation {
         "unconfined" => Some(value!({"type": "Unconfined"})),

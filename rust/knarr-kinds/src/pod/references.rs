@@ -135,7 +135,7 @@ pub fn validate_resource_field_ref(given: &ReferenceOptions, scope: &Scope<'_>, 
     }
 }
 
-/// A port by number or by name.
+/// Validates a port number or name.
 pub fn validate_port(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     match scope.value {
         Value::Str(name) => {

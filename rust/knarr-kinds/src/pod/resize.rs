@@ -55,7 +55,7 @@ fn merge(new: &[Value], old: &[Value]) -> Vec<Value> {
     new.iter().zip(old).map(one).collect()
 }
 
-/// Checks the pod, on an update through the subresource.
+/// Validates an update through the `resize` subresource.
 pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let before = scope.old.unwrap_or(&NULL);
     let (new, old) = (scope.get("spec"), before.get("spec").unwrap_or(&NULL));
@@ -143,7 +143,7 @@ fn validate_containers_unchanged(path: &Path<'_>, new: &Value, old: &Value, erro
     errors.len() == before
 }
 
-/// Amounts may change, but not be removed.
+/// Rejects a resize that removes a request or limit.
 fn validate_none_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) {
     for amounts in AMOUNTS {
         let now = new.path(&["resources", amounts]).unwrap_or(&NULL);
@@ -155,7 +155,7 @@ fn validate_none_removed(path: &Path<'_>, new: &Value, old: &Value, errors: &mut
     }
 }
 
-/// Whether two states of a container differ only in CPU and memory. The rule about the QoS class refuses new amounts.
+/// Whether a container changed only in CPU and memory. Newly added requests or limits are left to the QoS class check.
 fn differs_only_in_resizable(new: &Value, old: &Value) -> bool {
     let rest = |container: &Value| {
         let mut rest = container.clone();

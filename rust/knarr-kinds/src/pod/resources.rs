@@ -16,7 +16,7 @@ fn is_native(name: &str) -> bool {
     !name.contains('/') || name.contains("kubernetes.io/")
 }
 
-/// Whether a container may use more of it than it requests.
+/// Whether a container's limit for this resource may exceed its request.
 pub fn allows_overcommit(name: &str) -> bool {
     is_native(name) && !name.starts_with(HUGE_PAGES_PREFIX)
 }
@@ -41,7 +41,7 @@ fn is_object_count(name: &str) -> bool {
     )
 }
 
-/// The resources that a quota can limit without a domain in the name.
+/// Whether the name is a built-in quota resource, which needs no domain prefix.
 pub fn is_standard_quota(name: &str) -> bool {
     let of_containers = |name: &str| matches!(name, "cpu" | "memory" | "ephemeral-storage");
     let asked = name.strip_prefix("requests.");
@@ -52,7 +52,7 @@ pub fn is_standard_quota(name: &str) -> bool {
         || is_object_count(name)
 }
 
-/// Resources that are counted in whole units: objects, and those with a domain.
+/// Whether the resource is counted in whole units, as object counts and extended resources are.
 fn is_integer(name: &str) -> bool {
     is_object_count(name) || is_extended(name)
 }
@@ -68,7 +68,7 @@ fn quantity(value: &Value) -> Option<Quantity> {
     Quantity::parse(value.as_str()?).ok()
 }
 
-/// The amount of one resource: not negative, and whole for countable ones.
+/// Checks that a quantity is not negative, and is an integer for countable resources.
 pub fn validate_amount(name: &str, value: &Value, path: String, errors: &mut Vec<FieldError>) {
     let Some(quantity) = quantity(value) else { return };
     if quantity.is_negative() {
@@ -79,7 +79,7 @@ pub fn validate_amount(name: &str, value: &Value, path: String, errors: &mut Vec
     }
 }
 
-/// The name of any resource; returns whether it is valid.
+/// Validates a resource name, and returns whether it is valid.
 pub fn validate_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     for message in formats::qualified_name(name) {
@@ -94,7 +94,6 @@ pub fn validate_resource_name(name: &str, path: &str, errors: &mut Vec<FieldErro
     errors.len() == before
 }
 
-/// The name of a resource that containers request.
 pub fn validate_container_resource_name(name: &str, path: &str, errors: &mut Vec<FieldError>) {
     validate_resource_name(name, path, errors);
     if !name.contains('/') {
@@ -195,19 +194,19 @@ pub fn validate_requirements(of: &RequirementsOptions, scope: &Scope<'_>, errors
     validate_claims(if of.pod { Some(scope.frame) } else { scope.frame.parent }, scope, errors);
 }
 
-/// Checks the limits of something that is not a container but has the same fields.
+/// Validates resources, such as a pod's overhead, by the rules for containers.
 pub fn check_limits(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_requirements(&RequirementsOptions { pod: false }, scope, errors);
 }
 
-/// The claims of a container must be claims of its pod.
+/// Checks that a container's claims are unique and declared in the pod's `resourceClaims`.
 fn validate_claims(spec: Option<&Frame<'_>>, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.get("claims").as_list().unwrap_or(&[]);
     if list.is_empty() {
         return;
     }
     let all = spec.map_or(&NULL, |spec| spec.value).get("resourceClaims").and_then(Value::as_list).unwrap_or(&[]);
-    // Every error repeats these names.
+    // List at most 32 names, because every error repeats them.
     let shown: BTreeSet<&str> =
         all.iter().take(32).map(|claim| crate::text(claim, "name")).filter(|name| !name.is_empty()).collect();
     let mut with_request = BTreeSet::new();
@@ -257,12 +256,12 @@ pub fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_limits(&Scope { value: &limits, old: None, ..*scope }, errors);
 }
 
-/// Checks the resources of a pod: its containers must fit into them. `$` is the PodSpec.
+/// Checks that the containers fit within the pod-level resources. The group's root must be the PodSpec.
 pub fn validate_within_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.frame.value;
     let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(quantity);
     for which in ["requests", "limits"] {
-        // The sum of limits may exceed the pod's, unless the resource cannot be shared.
+        // The containers' limits may add up to more than the pod's, except for huge pages.
         let sums = sum_of(spec, which)
             .into_iter()
             .filter(|(name, _)| which == "requests" || name.starts_with(HUGE_PAGES_PREFIX));

@@ -1,4 +1,4 @@
-//! Small rules of a PodSpec whose errors name another field or value than the one that is checked.
+//! Small PodSpec rules that report their errors on a different field or value than they check.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,7 @@ pub fn validate_gate_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Only one constraint per key and action.
+/// Rejects spread constraints with the same `topologyKey` and `whenUnsatisfiable`.
 pub fn validate_spread_unique(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.value.as_list().unwrap_or(&[]);
     let key = |c: &Value| (text(c, "topologyKey").to_string(), text(c, "whenUnsatisfiable").to_string());

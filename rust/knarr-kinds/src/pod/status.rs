@@ -8,8 +8,7 @@ use knarr_value::{Map, Value, value};
 
 use crate::{list, text};
 
-/// A new pod is Pending and has its QoS class. With scheduling gates, it also has the condition that it is not
-/// scheduled.
+/// Sets a new pod's status: phase Pending, its QoS class, and PodScheduled=False if it has scheduling gates.
 pub fn initialize(pod: &mut Value, _old: Option<&Value>) {
     let mut status = Map::new();
     status.insert("phase", "Pending");
@@ -30,7 +29,7 @@ pub fn initialize(pod: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// On a status update, a missing QoS class is kept.
+/// Prepares a status update: keeps an omitted QoS class and generations, syncs the pod IPs, and drops gated fields.
 pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     let class = old.map_or("", |old| old.str_at(&["status", "qosClass"])).to_string();
     let missing = pod.str_at(&["status", "qosClass"]).is_empty();
@@ -44,7 +43,7 @@ pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// A client that does not know `observedGeneration` omits it, in the status and in its conditions.
+/// Restores `observedGeneration` in the status and its conditions if an older client omitted it.
 fn keep_generations(status: &mut Value, old: &Value) {
     const FIELD: &str = "observedGeneration";
     let keep = |new: &mut Value, old: &Value| {

@@ -8,7 +8,6 @@ use knarr_value::Value;
 
 use crate::{index_by_field, list, text};
 
-/// Checks the pod on an update of `status`.
 pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let old = scope.old.unwrap_or(&NULL);
     let path = scope.path.field("status");
@@ -53,7 +52,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_addresses(now, "hostIPs", "hostIP", &path, errors);
 }
 
-/// A pod's node may read the claims in its status, so a new entry must belong to a claim in the spec.
+/// Requires each new claim status to match a claim in the spec, because the node may read every claim listed there.
 fn validate_claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: &str = "resourceClaimStatuses";
     let (declared, stored) =

@@ -123,7 +123,7 @@ fn revert_allowed_changes(new: &Value, old: &Value, scope: &Scope<'_>, errors: &
     out
 }
 
-/// The node selector of a gated pod may be extended.
+/// Checks that a gated pod's node selector only gained entries, then reverts it in `out`.
 fn validate_gated_selector(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (now, was) = (out.get("nodeSelector").unwrap_or(&NULL), old.get("nodeSelector").unwrap_or(&NULL));
     if semantic_eq(now, was) {
@@ -137,7 +137,7 @@ fn validate_gated_selector(out: &mut Value, old: &Value, scope: &Scope<'_>, erro
     set_or_remove(out, "nodeSelector", old.get("nodeSelector"));
 }
 
-/// The node affinity of a gated pod may change, as long as it allows no more nodes than before.
+/// Checks that a gated pod's node affinity allows no more nodes than before, then reverts it in `out`.
 fn validate_gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const TERMS: [&str; 4] =
         ["affinity", "nodeAffinity", "requiredDuringSchedulingIgnoredDuringExecution", "nodeSelectorTerms"];
@@ -185,7 +185,7 @@ pub fn set_or_remove(value: &mut Value, field: &str, new: Option<&Value>) {
     }
 }
 
-/// The differing fields, old and new, as lines. Kubernetes prints Go structs here, which cannot be reproduced exactly.
+/// Formats the differing fields as a diff. Kubernetes prints Go structs here, which cannot be reproduced exactly.
 pub fn diff(old: &Value, new: &Value) -> String {
     let mut lines = vec!["  core.PodSpec{".to_string()];
     let mut fields: Vec<&str> = Vec::new();

@@ -17,7 +17,7 @@ fn validate_format(format: &str, value: &str, path: String, errors: &mut Vec<Fie
     }
 }
 
-/// The volumes that the mounts or devices name.
+/// The pod's volumes that the mounts or devices refer to, by name.
 fn named_volumes<'a>(scope: &Scope<'a>) -> BTreeMap<&'a str, &'a Value> {
     let names = scope.value.as_list().unwrap_or(&[]).iter().map(|mount| text(mount, "name"));
     names.filter_map(|name| Some((name, scope.frame.parent?.find_by_name(&["volumes"], name)?))).collect()
@@ -185,7 +185,7 @@ pub fn validate_downward_files(scope: &Scope<'_>, errors: &mut Vec<FieldError>) 
     }
 }
 
-/// Checks a projected volume: no two sources may write the same path, and a token must have one.
+/// Checks that no two sources of a projected volume write the same path, and that each token has a path.
 pub fn validate_projected_paths(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for source in list(scope.value, "sources") {

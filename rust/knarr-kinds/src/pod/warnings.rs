@@ -40,7 +40,7 @@ const DEPRECATED_ANNOTATIONS: &[(&str, &str)] = &[
 
 const SECCOMP: &str = "non-functional in v1.27+; use the \"seccompProfile\" field instead";
 
-/// Field, its name in Kubernetes' warning, text.
+/// Deprecated volume sources: the field, its spelling in Kubernetes' warning, and the message.
 const DEPRECATED_VOLUMES: &[(&str, &str, &str)] = &[
     ("photonPersistentDisk", "photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
@@ -67,12 +67,12 @@ fn has(value: &Value, field: &str) -> bool {
     value.get(field).is_some_and(|value| !value.is_null())
 }
 
-/// Kubernetes' text about a deprecated node label.
+/// Returns Kubernetes' warning for a deprecated node label.
 pub fn deprecated_label(key: &str) -> Option<&'static str> {
     DEPRECATED_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, words)| *words)
 }
 
-/// Options of the warning about names: what the name is used for.
+/// Options of the name warning. `becomes` says where the name is used.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NameOptions {
@@ -122,7 +122,7 @@ pub fn collect(scope: &Scope<'_>, lines: &mut Warnings) {
         if annotations.get(&key).is_some() && !has_profile(container) {
             warn(annotations_path.key(&key).text(), SECCOMP, lines);
         }
-        // A pod gets the field from the annotation. In a template, the field was given deliberately.
+        // Skip the warning if a template also sets the field. In a pod, the field was copied from the annotation.
         let given =
             scope.value.get("status").is_none() && profiles::find(container, profiles::APPARMOR_FIELD).is_some();
         if let Some((key, _)) = profiles::own_apparmor_annotation(annotations, spec, container).filter(|_| !given) {
@@ -185,7 +185,7 @@ fn warn_about_node_selection(spec: &Value, path: &Path<'_>, lines: &mut Warnings
     }
 }
 
-/// Checks a NodeSelectorTerm whose values have been validated.
+/// Warns about deprecated labels in a required NodeSelectorTerm.
 pub fn warn_about_required_node_term(scope: &Scope<'_>, lines: &mut Warnings) {
     warn_about_node_term(scope.value, false, scope.path, lines);
 }
@@ -267,7 +267,7 @@ fn warn_about_hidden_variables(container: &Value, path: &Path<'_>, lines: &mut W
         if seen.insert(name) {
             continue;
         }
-        // A value that refers to its previous value and adds to it is intentional.
+        // Do not warn if the value extends its previous definition, as in `$(PATH):/bin`.
         let (value, reference) = (text(variable, "value"), format!("$({name})"));
         if has(variable, "valueFrom") || value == reference || !value.contains(&reference) {
             let words = format!("hides previous definition of \"{name}\", which may be dropped when using apply");
@@ -297,7 +297,7 @@ fn warn_about_ports(spec: &Value, path: &Path<'_>, lines: &mut Warnings) {
         }
         let (ip, host) = (text(port, "hostIP"), number(port, "hostPort"));
         if !ip.is_empty() && host == 0 {
-            // Printed like Go's struct.
+            // Print the port as Go prints its struct.
             let (name, own, protocol) = (text(port, "name"), number(port, "containerPort"), text(port, "protocol"));
             let shown = format!("{{Name:{name} HostPort:0 ContainerPort:{own} Protocol:{protocol} HostIP:{ip}}}");
             warn(place.clone(), format!("hostIP set without hostPort: {shown}"), lines);
@@ -370,7 +370,7 @@ fn files<'a>(of: &'a Value, source: &str) -> Vec<File<'a>> {
     list(of, "items").iter().map(file).collect()
 }
 
-/// Files of a volume with the same path, or with one path below the other.
+/// Warns about files in a volume whose paths are equal or nested.
 fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
     let name = text(volume, "name");
     let (what, all) = if let Some(map) = volume.get("configMap") {
@@ -404,7 +404,7 @@ fn warn_about_overlaps(volume: &Value, lines: &mut Warnings) {
     }
 }
 
-/// The positions of the paths that are equal to `path`, above it or below it.
+/// The indexes of the paths that equal `path`, or are its ancestors or descendants.
 fn find_overlapping(paths: &BTreeSet<(&str, usize)>, path: &str) -> BTreeSet<usize> {
     let directory = format!("{path}/");
     let below = paths.range((directory.as_str(), 0)..).take_while(|(other, _)| other.starts_with(&directory));

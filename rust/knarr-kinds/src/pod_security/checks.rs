@@ -32,7 +32,7 @@ struct Check {
     name: &'static str,
     level: Level,
     since: u32,
-    /// The check of the lower level that it replaces.
+    /// The name of the lower-level check that this check supersedes.
     replaces: &'static str,
     run: CheckFn,
 }
@@ -66,7 +66,7 @@ const CHECKS: &[Check] = &[
     restricted("seccompProfileSet", 19, "seccompProfile", check_seccomp_set),
 ];
 
-/// The violations of a level in a version (1.x); None: the newest.
+/// Returns a pod's violations of a level. `version` is the Kubernetes minor version; None means the latest.
 pub fn violations(pod: &Value, level: Level, version: Option<u32>) -> Vec<Violation> {
     let version = version.unwrap_or(NEWEST_MINOR).min(NEWEST_MINOR);
     let annotations = pod.path(&["metadata", "annotations"]).unwrap_or(&NULL);
@@ -78,7 +78,7 @@ pub fn violations(pod: &Value, level: Level, version: Option<u32>) -> Vec<Violat
 }
 
 impl<'v> Subject<'v> {
-    /// Init containers, containers, ephemeral ones.
+    /// All containers, in the order init, regular, ephemeral.
     fn containers(self) -> impl Iterator<Item = &'v Value> {
         ["initContainers", "containers", "ephemeralContainers"]
             .into_iter()

@@ -40,7 +40,7 @@ fn describe_violations(violations: &[Violation]) -> String {
     lines.collect::<Vec<_>>().join(", ")
 }
 
-/// The settings are those of a PodSecurityConfiguration.
+/// The admission plugin, with the settings of a PodSecurityConfiguration.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct PodSecurity {
@@ -62,7 +62,7 @@ impl PodSecurity {
         self.defaults.0.with_labels(policy::labels(namespace))
     }
 
-    /// Why a pod or template is not checked.
+    /// Returns why a pod or template is exempt, if it is.
     fn exemption(&self, request: &AdmissionRequest<'_>, pod: &Value) -> Option<&'static str> {
         if self.exemptions.namespaces.contains(request.namespace) {
             Some("namespace")
@@ -130,7 +130,7 @@ fn is_stricter(new: LevelVersion, old: LevelVersion) -> bool {
 
 impl Plugin for PodSecurity {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<Read>) {
-        // The audit event of any update of a pod says whether its namespace is privileged.
+        // Read the namespace even for unchecked pod updates: their audit event says whether it is privileged.
         let is_annotated = pass == Pass::Warn && request.resource == "pods" && request.subresource != "status";
         if !matches!(pass, Pass::Validate | Pass::Warn) || !(is_annotated || needs_check(request, object)) {
             return;

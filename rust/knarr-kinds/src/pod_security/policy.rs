@@ -1,4 +1,4 @@
-//! Which level applies in a namespace: that of its labels, or else the cluster's default.
+//! Resolves a namespace's Pod Security levels from its labels and the cluster's defaults.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ pub struct Policy {
     pub warn: LevelVersion,
 }
 
-/// The policy of a namespace without labels. It is written like labels without their prefix.
+/// The policy of a namespace without labels. Its settings use the label keys without their prefix.
 #[derive(Default, Deserialize)]
 #[serde(try_from = "BTreeMap<String, String>")]
 pub struct Defaults(pub Policy);
@@ -84,7 +84,7 @@ impl Policy {
     /// The policy of a namespace with these labels, and their errors.
     pub fn with_labels(self, labels: &Value) -> (Self, Vec<FieldError>) {
         let (mut policy, errors) = self.override_with(labels);
-        // A label's enforced level also causes warnings, unless the labels set another one for them.
+        // Without a warn label, raise the warn level to that of the enforce label.
         let enforced = label(labels, "enforce", "").and_then(parse_level);
         if label(labels, "warn", "").is_none() && enforced.is_some_and(|level| level > policy.warn.level) {
             policy.warn.level = policy.enforce.level;
@@ -95,7 +95,7 @@ impl Policy {
         (policy, errors)
     }
 
-    /// An invalid level counts as the strictest one for enforcing, and as the mildest one otherwise.
+    /// Overrides the policy with labels. An invalid level means restricted for enforce, and privileged otherwise.
     fn override_with(self, labels: &Value) -> (Self, Vec<FieldError>) {
         let mut errors = Vec::new();
         let mut read = |mode: &str, mut standard: LevelVersion, fallback: Level| {

@@ -159,7 +159,7 @@ fn validate_scopes_unchanged(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// `pods: 1/3, ...` for the resources whose names begin with `limits.`, or for all others.
+/// Formats usage as `pods: 1/3, ...`. With `limits`, shows only the `limits.*` resources; otherwise all others.
 fn usage_cell(row: &Row<'_>, limits: bool) -> Value {
     let map = |field: &str| row.object.path(&["status", field]).and_then(Value::as_map);
     let mut hard: Vec<(&Str, &Value)> = map("hard").into_iter().flatten().collect();
@@ -204,8 +204,8 @@ fn format_counter(resource: &str, amount: i64, bound: &Quantity) -> String {
 struct QuotaBehavior {}
 
 impl Behavior for QuotaBehavior {
-    /// Delete the counters of resources that are no longer limited, because they would become outdated. A quota that
-    /// selects other objects has to start counting again.
+    /// Releases the counters of resources that are no longer limited, because they would go stale. If the scope
+    /// selector changed, releases all counters so that they are recomputed.
     fn allocate(
         &self,
         cluster: &dyn Cluster,
@@ -298,7 +298,7 @@ impl Plugin for ResourceQuota {
         counts_of(request, pod, reads, || usage::expired_usage(pod, now))
     }
 
-    /// Kubernetes reports one quota, with all of its exceeded limits.
+    /// Reports the first exceeded quota with all of its exceeded limits, as Kubernetes does.
     fn exceeded(
         &self,
         request: &AdmissionRequest<'_>,
@@ -322,14 +322,14 @@ impl Plugin for ResourceQuota {
     }
 }
 
-/// Assigns amounts of an object to the counters of the quotas that apply to it.
+/// Charges an object's usage to the counters of the quotas that apply to it.
 fn counts_of(
     request: &AdmissionRequest<'_>,
     object: &Value,
     reads: Reads<'_>,
     taken: impl FnOnce() -> usage::Usage,
 ) -> Vec<Count> {
-    // A deleted quota deletes its counters.
+    // Skip a quota that this request deletes, because its counters are deleted too.
     let goes = |quota: &Value| {
         request.operation == Operation::Delete
             && (request.group, request.resource) == ("", QUOTAS)

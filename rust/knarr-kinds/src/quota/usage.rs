@@ -78,7 +78,7 @@ pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     taken
 }
 
-/// Whether the containers of a pod must specify what its quotas limit: it is new, resized, or changes its scope.
+/// Whether a pod must be checked for the resources that its quotas require: it is new, resized, or changes scope.
 pub fn is_constrained(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     (request.group, request.resource) == ("", "pods")
         && match (request.operation, request.subresource) {
@@ -145,7 +145,7 @@ fn add_claim(object: &Value, spec: &Value, taken: &mut Usage) {
     }
 }
 
-/// The devices that a claim may get, by class; if requests are alternatives, the largest counts.
+/// Adds a claim's device counts by class. Among alternative requests, the largest count is charged.
 fn add_devices(spec: &Value, taken: &mut Usage) {
     let count = |request: &Value| match text(request, "allocationMode") {
         "All" => DEVICES_MAX,
@@ -192,7 +192,7 @@ fn pod_matches_scope(scope: &str, expression: &Value, spec: &Value) -> bool {
     }
 }
 
-/// Whether the expression of a scope matches a name ("" for none). A plain scope requires that there is one.
+/// Whether a scope expression matches a class name ("" if unset). A missing operator means Exists.
 fn matches(expression: &Value, name: &str) -> bool {
     let listed = list(expression, "values").iter().any(|value| value.as_str() == Some(name));
     match text(expression, "operator") {

@@ -21,9 +21,9 @@ use crate::service_cidr;
 
 /// Number of random attempts before the range is searched from its start.
 const DRAWS: usize = 32;
-/// A namespace may hold this many times the addresses, or node ports, that stay free.
+/// A namespace may hold at most this multiple of the addresses, or node ports, that remain free.
 const SHARE_FACTOR: usize = 16;
-/// It may always hold this many, so that one namespace can use all of a tiny range.
+/// The minimum share of a namespace, which lets it use all of a tiny range.
 const SHARE_MIN: usize = 16;
 const ADDRESS_PREFIX: &str = "clusterips/";
 const PORT_PREFIX: &str = "nodeports/";
@@ -35,7 +35,7 @@ const TAKEN: &str = "provided port is already allocated";
 pub struct Services {
     #[serde(default = "addresses")]
     service_cidr: Network,
-    /// First and last.
+    /// The inclusive range of node ports.
     #[serde(default = "ports_of_nodes")]
     node_ports: (u16, u16),
 }
@@ -67,7 +67,7 @@ pub fn may_have_node_ports(service: &Value) -> bool {
     matches!(service_type(service), "NodePort" | "LoadBalancer")
 }
 
-/// Whether a port without a node port gets one.
+/// Whether node ports are allocated automatically for this Service.
 pub fn needs_node_ports(service: &Value) -> bool {
     match service_type(service) {
         "NodePort" => true,
@@ -145,11 +145,11 @@ impl Behavior for Services {
     }
 }
 
-/// The allocation of one Service.
+/// The allocation in progress for one write of a Service.
 struct Allocation<'a> {
     of: &'a Services,
     cluster: &'a dyn Cluster,
-    /// What it has already allocated.
+    /// The keys that the Service already holds.
     has: &'a BTreeSet<String>,
     claims: Claims,
 }
@@ -159,7 +159,7 @@ impl Allocation<'_> {
         self.claims.take.contains(key) || self.cluster.holder(key).is_some()
     }
 
-    /// Errors: the namespace would leave too few addresses or node ports for the others.
+    /// Fails if the namespace would leave too few addresses or node ports for other namespaces.
     fn check_shares(&self, namespace: &str) -> Result<(), Refusal> {
         let full = |what: &str| {
             Err(Refusal::Failed(format!(
@@ -198,8 +198,8 @@ impl Allocation<'_> {
         allocated.len() + growth > share && own.count() + growth > share
     }
 
-    /// Samples a range, because counting all addresses for each new Service would take quadratic time. A range that is
-    /// full enough for a share to matter passes less than once in 10^11 times.
+    /// Estimates by sampling whether half of a range is free; counting for each new Service would take quadratic time.
+    /// A range that is full enough for shares to matter passes with a probability below 10^-11.
     fn looks_half_free(&self, range: Network) -> bool {
         let (base, _, size) = offsets(range);
         let span = u64::from(size.saturating_sub(2).max(1));
@@ -307,7 +307,8 @@ impl Allocation<'_> {
         if !needs_node_ports(service) {
             return Ok(());
         }
-        // The built-in load balancer listens on the nodes. If its port is also its node port, no other Service gets it.
+        // The built-in load balancer listens on the nodes, so prefer its port as node port to keep other Services off
+        // it.
         let listens_on_nodes =
             service_type(service) == "LoadBalancer" && service.str_at(&["spec", "loadBalancerClass"]).is_empty();
         // Ports with the same number and different protocols share a node port, just like they share an address.
@@ -363,7 +364,6 @@ impl Allocation<'_> {
         Ok(port)
     }
 
-    /// Takes a free port.
     fn free_port(&mut self) -> Result<i64, Refusal> {
         let (first, last) = (i64::from(self.of.node_ports.0), i64::from(self.of.node_ports.1));
         let size = last - first + 1;
@@ -378,7 +378,7 @@ impl Allocation<'_> {
     }
 }
 
-/// Errors: a Service requests the family for which this cluster has no range, IPv6.
+/// Rejects a Service that requests IPv6, for which this cluster has no range.
 fn require_single_stack(service: &Value) -> Result<(), Refusal> {
     let spec = |field: &str| service.path(&["spec", field]).unwrap_or(&Value::Null);
     let listed = |field| spec(field).as_list().unwrap_or(&[]).iter().map(|one| one.as_str().unwrap_or("")).enumerate();
@@ -399,7 +399,7 @@ fn require_single_stack(service: &Value) -> Result<(), Refusal> {
     if errors.is_empty() { Ok(()) } else { Err(Refusal::Invalid(errors)) }
 }
 
-/// Network address, first offset for random attempts, and number of addresses.
+/// Returns a range's base address, the first offset for random allocation, and its size.
 fn offsets(Network { address, prefix }: Network) -> (u32, u32, u32) {
     let size = 1u32.checked_shl(32 - u32::from(prefix.min(32))).unwrap_or(u32::MAX);
     let base = u32::from(address) & !(size.wrapping_sub(1));

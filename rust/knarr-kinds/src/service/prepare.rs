@@ -27,7 +27,7 @@ fn field<'v>(service: &'v Value, name: &str) -> &'v Value {
     service.path(&["spec", name]).unwrap_or(&NULL)
 }
 
-/// Null removes the field.
+/// Sets a field of the spec, or removes it if the value is null.
 fn set(service: &mut Value, name: &str, value: Value) {
     set_or_remove(service, &["spec".into(), name.into()], value);
 }
@@ -43,7 +43,7 @@ fn ports_mut(service: &mut Value) -> impl Iterator<Item = &mut Value> {
 /// Removes the fields of the old type, unless the client changed them.
 pub fn changed_type(service: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
-    // Fields that go together, and whether a Service has them.
+    // A group of fields, and a test for whether a Service's type uses them.
     type Dependent = (&'static [&'static str], fn(&Value) -> bool);
     const DEPENDENT: [Dependent; 7] = [
         (&["clusterIP", "clusterIPs"], has_cluster_ip),
@@ -67,8 +67,7 @@ pub fn changed_type(service: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// Clients set one of `clusterIP` and `clusterIPs`, and the other is derived. On update, missing allocated values are
-/// kept.
+/// Derives `clusterIPs` from `clusterIP`. On an update, first restores the allocated values that the client omitted.
 pub fn cluster_ips(service: &mut Value, old: Option<&Value>) {
     if let Some(old) = old {
         keep_allocated(service, old);
@@ -92,7 +91,7 @@ fn keep_allocated(service: &mut Value, old: &Value) {
     };
     if has_cluster_ip(old) && has_cluster_ip(service) {
         ["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"].into_iter().for_each(|name| keep(service, name));
-        // Changing the policy is enough to give up the second family.
+        // Drop the second IP family when the policy changes to SingleStack.
         let families = field(service, "ipFamilies");
         if field(service, "ipFamilyPolicy").as_str() == Some("SingleStack")
             && families == field(old, "ipFamilies")

@@ -71,7 +71,8 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
             let detail = "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)";
             errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
         } else if !known.contains(ip) && !crate::addresses::is_standard(ip) {
-            // Kubernetes only warns. Such an address would bypass the allocator, so two Services could share it.
+            // Kubernetes only warns here. Reject the address: it would bypass the allocator, so Services could share
+            // it.
             let detail = "must not have leading 0s, or be an IPv4-mapped IPv6 address";
             errors.push(FieldError::invalid(list.index(index).text(), *ip, detail));
         }
@@ -102,7 +103,7 @@ pub fn addresses(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to `spec` on update: addresses and families may be added or removed only at the end.
+/// Validates an update of `spec`. Only the secondary address and IP family may be added or removed.
 pub fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (new, old) = (scope.value, scope.old.unwrap_or(&NULL));
     if text(new, "type") == "ExternalName" || text(old, "type") == "ExternalName" {
@@ -128,7 +129,7 @@ pub fn update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the Service on an update of its status: the addresses of a load balancer (ValidateLoadBalancerStatus).
+/// Validates the load balancer addresses in a Service's status, like Kubernetes' ValidateLoadBalancerStatus.
 pub fn status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let points = scope.value.path(&["status", "loadBalancer", "ingress"]).and_then(Value::as_list).unwrap_or(&[]);
     let status = scope.path.field("status");
@@ -196,7 +197,7 @@ fn check_unchanged(
     }
 }
 
-/// A CNAME, which may end in a dot.
+/// Checks that `externalName` is a DNS name, with an optional trailing dot.
 pub fn external_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     let name = name.strip_suffix('.').unwrap_or(name);
@@ -205,8 +206,7 @@ pub fn external_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the ports: no two may have the same protocol and number. Printed like Go's internal struct, in which only
-/// the key is set.
+/// Rejects ports with the same protocol and number. The error prints Go's internal struct with only these fields set.
 pub fn port_twice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ports = scope.value.as_list().unwrap_or(&[]);
     let key =
@@ -228,7 +228,7 @@ pub fn port_twice(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to `spec`; Kubernetes writes the field with a capital letter here. Spaces around a range are allowed.
+/// Validates `loadBalancerSourceRanges`, ignoring surrounding spaces. Kubernetes capitalizes the field in errors.
 pub fn source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("LoadBalancerSourceRanges");
     for (index, range) in texts(scope.value, "loadBalancerSourceRanges").iter().enumerate() {
@@ -239,7 +239,7 @@ pub fn source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to the annotation that preceded `loadBalancerSourceRanges`: ranges, separated by commas.
+/// Validates the comma-separated ranges in the legacy annotation for `loadBalancerSourceRanges`.
 pub fn source_range_list(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let ranges = scope.value.as_str().unwrap_or("").trim();
     for range in ranges.split(',').map(str::trim).filter(|_| !ranges.is_empty()) {
@@ -249,7 +249,7 @@ pub fn source_range_list(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Applied to a Service: fields without effect. Source: kubernetes `pkg/api/service/warnings.go`.
+/// Warns about deprecated or ignored settings of a Service. Source: kubernetes `pkg/api/service/warnings.go`.
 pub fn warnings(scope: &Scope<'_>, lines: &mut Vec<FieldError>) {
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     let spec = scope.get("spec");

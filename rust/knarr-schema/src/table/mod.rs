@@ -24,10 +24,10 @@ pub struct Row<'a> {
     pub path: &'a str,
 }
 
-/// A named cell.
+/// A function that computes one table cell.
 pub type Cell = fn(&Row<'_>) -> Value;
 
-/// The cells for all kinds.
+/// The cell functions that every kind can use.
 pub const CELLS: &[(&str, Cell)] = &[
     ("age", cells::age_cell),
     ("since", cells::since_cell),
