@@ -1,8 +1,8 @@
 //! ServiceCIDR and IPAddress: validation, and the reservation of ranges and addresses.
 //!
 //! ```text
-//! servicecidrs/10.97.0.0/24/more   held by more       Services get addresses of it, until it is to be deleted
-//! clusterips/10.96.0.7             held by 10.96.0.7  an IPAddress of somebody else than a Service
+//! servicecidrs/10.97.0.0/24/more   held by more       supplies Service addresses until marked for deletion
+//! clusterips/10.96.0.7             held by 10.96.0.7  an IPAddress whose parent is not a Service
 //! ```
 
 use std::collections::BTreeSet;

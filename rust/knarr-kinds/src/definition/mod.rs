@@ -1,6 +1,6 @@
 //! CustomResourceDefinition: its names and versions, the rules for its schemas, and its deletion.
 //!
-//! Start reading at [`definition`]. Source: apiextensions-apiserver `pkg/apis/apiextensions/validation`.
+//! Start reading at [`validate_definition`]. Source: apiextensions-apiserver `pkg/apis/apiextensions/validation`.
 
 mod conversion;
 mod defaults;
