@@ -64,7 +64,7 @@ impl RequestRun {
         self.task.abort();
     }
 
-    /// Must be called inside a runtime.
+    /// Starts sending the requests. Must be called inside a tokio runtime.
     pub fn new(client: Client, shots: RequestPlan) -> Self {
         let state = Arc::new(State {
             client,
@@ -84,7 +84,7 @@ impl RequestRun {
         self.state.begun.load(Ordering::Relaxed)
     }
 
-    /// Whether every request has its result. Check this before calling `take`, so that you miss none.
+    /// Whether every request has its result. Check this before `take_samples`, so that no sample is missed.
     pub fn is_finished(&self) -> bool {
         self.state.ended.load(Ordering::Acquire)
     }

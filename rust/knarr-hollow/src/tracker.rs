@@ -149,12 +149,12 @@ struct Entry {
     started: bool,
     owned: bool,
     shown: Instant,
-    /// The last list that contained it, or during whose watch it was created.
+    /// The number of the last list-and-watch round that saw this object.
     round: u32,
 }
 
 impl Entry {
-    /// `least` is the minimum revision that counts as Ready.
+    /// Whether the object is in state `until`. It counts as Ready only from revision `least` on.
     fn has_reached(&self, until: TargetState, least: u64) -> bool {
         match until {
             TargetState::Gone => false,
@@ -230,8 +230,8 @@ impl TrackerState {
         self.until = None;
     }
 
-    /// The first call looks at every key. After that, changes keep the count up to date: looking at 300,000 keys
-    /// several times a second would take a third of a core.
+    /// Counts the awaited objects that have not reached `until`. Only the first call scans the keys; events then update
+    /// the count. Scanning 300,000 keys several times a second would take a third of a core.
     fn missing(&mut self, until: TargetState) -> usize {
         if self.until != Some(until) {
             self.until = Some(until);
@@ -262,7 +262,7 @@ impl Tracker {
         self.task.abort();
     }
 
-    /// `path` is the collection's path with a selector. Must be called inside a runtime.
+    /// Starts tracking `path`, a collection's path with a selector. Must be called inside a tokio runtime.
     pub fn new(client: Client, kind: &str, path: &str) -> Self {
         let known = Arc::new(Mutex::new(TrackerState::default()));
         let follow = Reflector { client, kind: kind.to_owned(), path: path.to_owned(), known: known.clone() };
@@ -361,7 +361,7 @@ impl Reflector {
             let now = Instant::now();
             let mut known = self.known.lock();
             for line in rest[..end].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
-                // An ERROR event means that this revision is too old.
+                // List again after an invalid line or an ERROR event, which means that the revision is too old.
                 let Event { kind, object } = serde_json::from_slice(line).ok()?;
                 revision = object.metadata.resource_version.parse().unwrap_or(revision);
                 match &*kind {

@@ -1,8 +1,8 @@
 //! Keeps one watch open as long as its task lives. It keeps nothing from the events except the revision from which to
 //! resume.
 //!
-//! One process holds half a million of these, so their state has to be small. The future that opens a watch is boxed,
-//! because it is many times larger than the one that reads.
+//! One process holds half a million watches, so their state must be small. The future that opens a watch is boxed,
+//! because it is many times larger than the future that reads it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct WatchStats {
 }
 
 impl WatchStats {
-    /// together: how many watches may be opened at the same time.
+    /// Creates the shared state. At most `together` watches are being opened at a time.
     pub fn new(together: usize) -> Self {
         let opening = Semaphore::new(together);
         Self { watching: AtomicUsize::new(0), changes: AtomicU64::new(0), samples: Samples::default(), opening }
@@ -77,7 +77,7 @@ pub struct Watch {
     pub figures: Arc<WatchStats>,
     /// Whether to record a sample each time it is opened.
     pub measured: bool,
-    /// The revision to begin after; 0: with the existing objects.
+    /// The revision after which the watch starts; 0 starts with the existing objects.
     pub from: u64,
     /// Notified when the client has chosen another server; the watch then resumes there.
     pub moved: Option<Arc<Notify>>,
@@ -92,13 +92,13 @@ pub trait Listener: Send {
     fn on_chunk(&mut self, _chunk: &[u8]) {}
 }
 
-/// For watches that only have to exist; ignores the events.
+/// A listener that ignores all events, for watches that only create load.
 pub struct NullListener;
 
 impl Listener for NullListener {}
 
 impl Watch {
-    /// Keeps it open until dropped.
+    /// Keeps the watch open until the future is dropped.
     pub async fn run(self, mut listener: impl Listener) {
         let mut revision = self.from;
         let mut pause = PAUSE_FIRST;

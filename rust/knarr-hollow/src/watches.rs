@@ -32,7 +32,7 @@ impl Watches {
         self.task.abort();
     }
 
-    /// paths: those of collections, used in turn. rate: watches to open per second. Must be called inside a runtime.
+    /// Opens `count` watches, `rate` per second, on `paths` round-robin. Must be called inside a tokio runtime.
     pub fn new(client: Client, paths: &[Template], count: u32, rate: f64) -> Self {
         let figures = Arc::new(WatchStats::new(CONCURRENCY_MAX));
         let begun = Arc::new(AtomicUsize::new(0));

@@ -341,7 +341,7 @@ impl<R> Replica<R> {
     /// Errors: [`FatalError`]: this member must not be used any more.
     pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<Output<R>, FatalError> {
         let mut output = self.run_round(net)?;
-        // This comes after the first round, because a single member has no ticks and only runs when it has proposals.
+        // Raise the feature level here and not in `tick`, because an idle single member gets no ticks.
         if self.group.is_established_leader()
             && self.proposals.is_empty()
             && let Some(raise) = self.level_upgrade()

@@ -38,18 +38,18 @@ struct Inner {
     incarnation: u64,
     /// A reintroduced bug: syncing files does nothing.
     lying_sync: bool,
-    /// No file may grow.
+    /// Whether the disk is full, so that no file can grow.
     full: bool,
-    /// The duration of a sync in milliseconds, and the sum since the last call.
+    /// The duration of one sync, and the total since the last `take_spent_ms`, in milliseconds.
     sync_ms: u64,
     spent_ms: u64,
 }
 
-/// The disk; clones share it.
+/// A handle to a simulated disk. Clones share the same disk.
 #[derive(Clone)]
 pub struct SimDisk {
     inner: Arc<Mutex<Inner>>,
-    /// The process for which this handle is valid; None: all.
+    /// The process for which this handle is valid; None if it is valid for every process.
     incarnation: Option<u64>,
 }
 
@@ -98,12 +98,12 @@ impl SimDisk {
         if ended { Err(error(operation, name, DiskErrorKind::PowerLost)) } else { Ok(inner) }
     }
 
-    /// The process ends immediately, without running its destructors.
+    /// Simulates a killed process: all further disk operations fail, even those of destructors.
     pub fn kill_process(&self) {
         self.inner.lock().off = true;
     }
 
-    /// Power is lost in the `after`th operation from now on.
+    /// Schedules a power loss during the `after`th operation from now.
     pub fn fail_after(&self, after: u64) {
         let mut inner = self.inner.lock();
         inner.fails_at = Some(inner.operations + after);
@@ -125,7 +125,7 @@ impl SimDisk {
         self.inner.lock().off
     }
 
-    /// The process has ended, but not the machine: a new process finds everything that was written, synced or not.
+    /// Simulates a restart without a power loss: the new process finds all written data, synced or not.
     pub fn restart_process(&self) {
         let mut inner = self.inner.lock();
         inner.off = false;
@@ -133,12 +133,12 @@ impl SimDisk {
         inner.fails_at = None;
     }
 
-    /// Whether the disk is full, so that no file can grow.
+    /// Sets whether the disk is full, so that no file can grow.
     pub fn set_full(&self, full: bool) {
         self.inner.lock().full = full;
     }
 
-    /// From now on a sync takes this many milliseconds.
+    /// Sets the simulated duration of each sync.
     pub fn slow_down(&self, sync_ms: u64) {
         self.inner.lock().sync_ms = sync_ms;
     }
@@ -155,13 +155,13 @@ impl SimDisk {
         self.inner.lock().spent_ms
     }
 
-    /// Operations so far.
+    /// The number of disk operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.inner.lock().operations
     }
 
-    /// Power is lost and comes back: decides what remains of unsynced data.
+    /// Simulates a power loss and reboot, which keep a random part of the unsynced data.
     pub fn power_cycle(&self) {
         let inner = &mut *self.inner.lock();
         // Some power losses keep nothing, some everything, most a mixture.
@@ -225,8 +225,8 @@ impl SimDisk {
         inner.names.get(name).map(|id| inner.data[*id].now.clone()).unwrap_or_default()
     }
 
-    /// Counts an operation. The one during which power is lost may or may not have its effect, and returns an error,
-    /// like all later ones.
+    /// Counts an operation, and returns false if the power is already off. The operation during which power is lost may
+    /// or may not take effect, and fails like all later operations.
     fn begin_operation(inner: &mut Inner) -> bool {
         inner.operations += 1;
         if inner.off {
@@ -275,7 +275,7 @@ impl File for SimFile {
 
     fn sync_data(&mut self) -> Result<(), DiskError> {
         let inner = &mut *self.disk.access("sync", &self.name)?;
-        // Power may be lost during the sync: then nothing is certain, as if it had not begun.
+        // A sync that is interrupted by a power loss makes nothing durable.
         SimDisk::begin_operation(inner);
         finish(inner, "sync", &self.name)?;
         inner.spent_ms += inner.sync_ms;
@@ -305,7 +305,7 @@ impl Disk for SimDisk {
         }
         let id = inner.data.len();
         if inner.full && !inner.off && size > 0 {
-            // The file exists, with as much data as there was space for.
+            // Leave a partial file behind, as a full disk would.
             let part = vec![0; inner.rng.below(size) as usize];
             inner.data.push(Data { now: part, synced: Vec::new(), dirty: BTreeSet::new() });
             inner.names.insert(name.to_owned(), id);

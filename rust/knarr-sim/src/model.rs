@@ -23,14 +23,14 @@ impl Model {
         Revision(self.revisions.len() as u64 + 1)
     }
 
-    /// A transaction with these changes was proposed; without any it creates no revision.
+    /// Adds a proposed transaction as the next revision, unless it has no changes.
     pub fn propose(&mut self, effects: Vec<Effect>) {
         if !effects.is_empty() {
             self.revisions.push(effects);
         }
     }
 
-    /// Everything after `revision` never happened.
+    /// Discards all revisions after `revision`.
     pub fn truncate(&mut self, revision: Revision) {
         self.revisions.truncate(revision.0.saturating_sub(1) as usize);
     }

@@ -18,7 +18,7 @@ use crate::model::{Effect, Model};
 /// A reintroduced bug, to check that the simulation finds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// None.
+    /// No bug is injected.
     None,
     /// The disk reports syncs that it did not do.
     LyingSync,
@@ -57,7 +57,7 @@ struct World {
     value_bytes_max: u64,
 }
 
-/// Why an attempt ended.
+/// Why a simulated process stopped early.
 enum Stop {
     PowerLost,
     Broken(String),
@@ -93,7 +93,7 @@ pub fn run_with(seed: u64, bug: Bug) -> Result<Report, String> {
                     return Err(format!("seed {seed}: no power loss was planned, but it does not serve"));
                 }
                 world.report.losses += 1;
-                // Or only the process is killed: then unsynced data is still there, and may be lost later.
+                // Sometimes kill only the process. Unsynced data then survives, but may be lost later.
                 if world.rng.chance(0.2) { world.disk.restart_process() } else { world.disk.power_cycle() }
             }
             Err(Stop::Broken(words)) => return Err(format!("seed {seed}, life {life}: {words}")),
@@ -235,7 +235,7 @@ impl World {
         Ok(())
     }
 
-    /// A random command, and its effect on the model.
+    /// Returns a random command, and applies its effect to the model.
     fn random_command(&mut self, machine: &Machine) -> Command {
         let space = KeySpace::Cluster;
         if self.rng.chance(0.05) {
@@ -257,7 +257,7 @@ impl World {
                 }
                 continue;
             }
-            // Like the next version of a Pod: mostly the same bytes.
+            // Usually change only one byte, like an update of a Pod.
             let length = self.rng.below(self.value_bytes_max) as usize;
             let mut value = before.get(&key).map(|old| old.to_vec()).unwrap_or_default();
             if value.is_empty() || self.rng.chance(0.2) {

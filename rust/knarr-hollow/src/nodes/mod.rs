@@ -38,13 +38,13 @@ const STRATEGIC: HeaderValue = HeaderValue::from_static("application/strategic-m
 /// The properties of the nodes. In all texts `$N` is the node's number.
 pub struct NodeOptions {
     pub name: Template,
-    /// Labels of its Lease: an object in JSON.
+    /// The labels of each node's Lease, as a JSON object.
     pub labels: String,
     /// The interval of Lease renewals.
     pub renewal: Duration,
     /// The time from a pod's binding until it is Ready.
     pub pod_start: Duration,
-    /// Paths of its other watches, besides that for its pods.
+    /// The paths that each node watches in addition to its pods.
     pub watches: Vec<Template>,
     /// The number of connections for all nodes.
     pub connections: usize,
@@ -55,7 +55,7 @@ pub struct NodeOptions {
     pub return_seconds: (u64, u64),
 }
 
-/// What the nodes on one connection share.
+/// A connection to the API server, shared by one or more nodes.
 #[derive(Clone)]
 struct Connection {
     client: Client,
@@ -89,7 +89,7 @@ impl Connection {
 pub(crate) struct Node {
     pub number: u32,
     connection: Connection,
-    /// The revision of its Lease; 0: it has to be read again.
+    /// The revision of the node's Lease; 0 if the Lease must be read again.
     revision: AtomicU64,
     renewing: AtomicBool,
     silent: AtomicBool,
@@ -101,7 +101,7 @@ impl Node {
         &self.connection.client
     }
 
-    /// Whether it has neither failed nor been deleted.
+    /// Whether the node has neither failed nor been deleted.
     pub fn is_running(&self) -> bool {
         !self.silent.load(Ordering::Relaxed)
     }
@@ -111,7 +111,7 @@ pub(crate) struct Fleet {
     pub plan: NodeOptions,
     pub permits: Semaphore,
     client: Client,
-    /// One for each connection, most recently used last.
+    /// The connections, most recently assigned last.
     clients: Mutex<VecDeque<Connection>>,
     watches: Vec<Arc<Template>>,
     nodes: RwLock<Vec<Arc<Node>>>,
@@ -137,7 +137,7 @@ impl Drop for Nodes {
 }
 
 impl Nodes {
-    /// Must be called inside a runtime, which then renews the Leases.
+    /// Creates an empty set of nodes. Must be called inside a tokio runtime, which renews the Leases.
     pub fn new(client: Client, plan: NodeOptions) -> Self {
         let pods = plan.name.with_prefix("/api/v1/pods?fieldSelector=spec.nodeName%3D");
         let watches = std::iter::once(pods).chain(plan.watches.iter().cloned()).map(Arc::new).collect();
@@ -216,7 +216,7 @@ impl Nodes {
         }
     }
 
-    /// Makes this number of further nodes stop responding: no renewals, no watches, no reports. Returns how many did.
+    /// Makes up to `count` running nodes stop their renewals, watches and reports. Returns how many stopped.
     pub fn fail(&self, count: usize) -> usize {
         let nodes = self.fleet.nodes.read();
         let chosen: Vec<_> = nodes.iter().filter(|node| node.is_running()).take(count).collect();
@@ -275,7 +275,7 @@ impl Fleet {
         self.wall().rfc3339()
     }
 
-    /// The first nodes have their own connections; the others share them in turn.
+    /// Returns a new connection until the limit is reached, then the existing connections round-robin.
     fn connection(&self) -> Connection {
         let mut clients = self.clients.lock();
         if clients.len() < self.plan.connections.max(1) {
@@ -401,9 +401,9 @@ impl Fleet {
                 node.revision.store(*revision, Ordering::Relaxed);
                 self.revision.fetch_max(*revision, Ordering::Relaxed);
             }
-            // It was deleted: whoever removes a node removes its Lease.
+            // The Lease was deleted together with its node, so stop the node.
             Err(Failure { code: 404, .. }) => node.silence(),
-            // Somebody else has written it, or our own write succeeded without a response.
+            // Reread the Lease next time: another client wrote it, or our write succeeded without a response.
             Err(_) => node.revision.store(0, Ordering::Relaxed),
         }
         node.renewing.store(false, Ordering::Relaxed);

@@ -85,12 +85,12 @@ struct Status<'a> {
     phase: Cow<'a, str>,
 }
 
-/// A Job may wait for the final phase of a deleted pod with this finalizer. Other pods are spared that write.
+/// The finalizer of a Job's pods. Only these report a final phase when deleted, because the Job may wait for it.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 /// The exit code after SIGKILL.
 const KILLED: i32 = 137;
 
-/// The last step for a pod, in the order of the steps.
+/// The last lifecycle step that was started for a pod. The variants are in chronological order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Starting,
@@ -114,7 +114,7 @@ impl Pods {
     }
 
     fn handle_line(&mut self, line: &[u8]) {
-        // Bookmarks and errors contain no pod, and require nothing.
+        // Skip lines that do not parse as a pod event, such as errors.
         let Ok(Event { kind, object: pod }) = serde_json::from_slice(line) else { return };
         let uid = hash(&pod.metadata.uid);
         match &*kind {
@@ -282,7 +282,7 @@ fn status(uid: &str, containers: &[[String; 2]], address: u32, exit: Option<i32>
     status
 }
 
-/// A fake address from the block for benchmarks (198.18.0.0/15), then from those after it.
+/// A fake address for a node, counted up from the start of the benchmarking block 198.18.0.0/15.
 fn node_address(node: u32) -> u32 {
     0xC612_0000_u32.wrapping_add(node)
 }

@@ -8,7 +8,7 @@ use super::{HEALING_MS, World, clients};
 use crate::invariants::{Verdict, history, reads, recovery, watches};
 
 impl World {
-    /// Checks everything that is visible of a process after each of its steps.
+    /// Checks the invariants on a member's visible state after each of its steps.
     pub(super) fn check_member(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         let Some(up) = &mut host.up else { return Ok(()) };

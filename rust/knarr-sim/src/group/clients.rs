@@ -20,7 +20,7 @@ pub(super) struct Retry {
 #[derive(Default)]
 pub(super) struct Client {
     member: Option<MemberId>,
-    /// The revision of its own key, if it knows it.
+    /// The revision of the client's own key, if known.
     known: Option<Revision>,
     again: Option<Retry>,
 }
@@ -30,7 +30,7 @@ enum Operation {
     Read {
         key: Bytes,
     },
-    /// `again`: it was sent before, with unknown outcome.
+    /// A write. `again` is set if it was sent before with an unknown outcome.
     Write {
         write: u64,
         guard: Option<Revision>,
@@ -51,13 +51,13 @@ pub(super) struct Call {
 /// A watcher of all changes, which switches between members.
 #[derive(Default)]
 pub(super) struct Watcher {
-    /// The process that it watches, and its position in that one's record of changes.
+    /// The watched member, its incarnation, and the position in its change log.
     at: Option<(MemberId, u64, usize)>,
-    /// The next revision that it expects; 0 if it has to read everything first.
+    /// The next expected revision; 0 if the watcher must list first.
     next: Revision,
 }
 
-/// The write to which a value belongs.
+/// The id of the write that produced a value.
 pub(super) fn write_of(value: &[u8]) -> Option<u64> {
     value.first_chunk::<8>().map(|bytes| u64::from_le_bytes(*bytes))
 }
@@ -67,12 +67,12 @@ fn own_key(client: usize) -> Bytes {
 }
 
 impl World {
-    /// A client does its next step.
+    /// Sends a client's next call.
     pub(super) fn step_client(&mut self, index: usize) {
         if self.resting {
             return;
         }
-        // At the end clients use all members; before, they stay at one as long as they can.
+        // During faults, clients rarely switch members. Afterwards they always do, so that every member is tested.
         let moves = self.rng.chance(if self.healed_at.is_some() { 1.0 } else { 0.1 });
         let stays = |id: &MemberId| !moves && self.hosts.get(id).is_some_and(|host| host.up.is_some() && !host.gone);
         let member = self.clients[index].member.filter(stays).or_else(|| self.any_host());
@@ -120,7 +120,7 @@ impl World {
             return (Operation::Compact, Some(Command::Compact { space: SPACE, revision }));
         }
         let guard = self.clients[index].known.filter(|_| self.rng.chance(0.5));
-        // Controllers use the term in which their member leads.
+        // Fence some writes to the leader's term, as controllers do.
         let term = self.term_of(member).filter(|_| self.rng.chance(0.3));
         (Operation::Write { write: number, guard, again: false }, Some(self.write(number, own, shared, guard, term)))
     }
@@ -231,7 +231,7 @@ impl World {
         self.watchers[index].at = Some((member, life, position + told.len()));
         let next = &mut self.watchers[index].next;
         for (revision, changes) in told {
-            // A member that lags behind repeats known revisions.
+            // Skip known revisions, which a lagging member repeats.
             if revision >= *next {
                 watches::check(&self.model, *next, revision, &changes)?;
                 *next = revision.next();
@@ -259,7 +259,7 @@ impl World {
                 }
                 Ok(())
             }
-            // Too old (or new): list everything, and watch from there.
+            // The watcher is new or its revision is compacted: list everything, and watch from there.
             Err(StoreError::Compacted { .. }) => {
                 watcher.next = now.next();
                 reads::check(&self.model, machine, now)

@@ -69,7 +69,7 @@ impl World {
             }
             11 if self.rng.chance(0.5) => self.deliver(id, Input::HandOver),
             11 => {
-                // Its process is paused for a while without knowing.
+                // Pause the process for up to five seconds.
                 let until = self.now + self.rng.below(5_000);
                 if let Some(up) = self.hosts.get_mut(&id).and_then(|host| host.up.as_mut()) {
                     up.busy_until = up.busy_until.max(until);
@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    /// During one of its next disk operations, the machine loses power or the process is killed.
+    /// Schedules a power loss or a kill for one of the host's next disk operations.
     fn fail_soon(&mut self, id: MemberId) {
         let (power, after) = (self.rng.chance(0.6), 1 + self.rng.below(40));
         if let Some(host) = self.hosts.get_mut(&id) {
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Asks a member to remove one: itself, the leader or any other.
+    /// Asks a member to remove a random member, which may be itself or the leader.
     fn remove_member(&mut self, asked: MemberId) {
         let members = &self.members.members;
         let removed = members[self.rng.below(members.len() as u64) as usize].id;

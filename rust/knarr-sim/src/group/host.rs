@@ -49,14 +49,14 @@ pub(super) struct OutgoingMessage {
     pub after_ms: u64,
 }
 
-/// What a process did when it woke up.
+/// The output of one step of a process.
 #[derive(Default)]
 pub(super) struct StepOutput {
     pub posts: Vec<OutgoingMessage>,
     pub answers: Vec<(u64, Result<CommandOutcome, StoreError>)>,
     /// Transfers whose snapshots were processed.
     pub looked_at: Vec<u64>,
-    /// It has started a snapshot.
+    /// Whether the process started a snapshot.
     pub begun: bool,
 }
 
@@ -86,13 +86,13 @@ impl Sink for ChangeLog {
 pub(super) struct Process {
     pub replica: Replica<u64>,
     pub inbox: Vec<Input>,
-    /// Whether it will wake up for the inputs in its inbox.
+    /// Whether a wake-up is already scheduled.
     pub woken: bool,
     pub busy_until: u64,
     pub tape: Arc<ChangeLog>,
-    /// How much of the record has been checked.
+    /// The number of revisions in `tape` that have been checked.
     pub looked_at: usize,
-    /// The snapshot that its other thread has to write.
+    /// The snapshot that the simulated maintenance thread has to write.
     pub begun: Option<(Snapshot, Pin)>,
 }
 
@@ -102,9 +102,9 @@ pub(super) struct Host {
     pub options: Options,
     pub rng: SeededRng,
     pub up: Option<Process>,
-    /// Counts its processes.
+    /// The number of processes that this host has started.
     pub life: u64,
-    /// The duration of a tick on its clock.
+    /// The duration of a tick on this host's clock.
     pub tick_ms: u64,
     /// Removed from the group, and switched off.
     pub gone: bool,
@@ -159,7 +159,7 @@ impl Host {
         }
     }
 
-    /// A new process opens the member's directory.
+    /// Starts a new process, which opens the member's directory.
     pub fn start(&mut self) -> Result<(), Exit> {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.process_handle());
         let rng = Box::new(self.rng.child(&format!("life {}", self.life)));
@@ -171,7 +171,7 @@ impl Host {
         Ok(())
     }
 
-    /// The process handles its inputs, in the same order as the driver in `knarr-io`.
+    /// Handles the inputs in the inbox, in the same order as the driver in `knarr-io`.
     pub fn wake(&mut self) -> Result<StepOutput, Exit> {
         let Some(up) = &mut self.up else { return Ok(StepOutput::default()) };
         up.woken = false;

@@ -41,7 +41,7 @@ const CALL_TIMEOUT_MS: u64 = 12_000;
 /// A reintroduced bug of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GroupBug {
-    /// None.
+    /// No bug is injected.
     None,
     /// One member's disk reports a sync that it did not do.
     LyingSync,
@@ -88,13 +88,13 @@ enum Event {
     Tick(MemberId, u64),
     /// A process reads its inbox.
     Wake(MemberId, u64),
-    /// An input for whatever process the host then runs.
+    /// Delivers an input to whichever process runs on the host at that time.
     Arrive(MemberId, Input),
-    /// An input for this process only.
+    /// Delivers an input only if the given incarnation is still running.
     Tell(MemberId, u64, Input),
     /// The next piece of a snapshot's file arrives.
     Piece(u64),
-    /// Nobody has processed a received snapshot.
+    /// A received snapshot was not processed in time, so its transfer fails.
     Forgotten(u64),
     WriteSnapshot(MemberId, u64),
     LookAfter(MemberId, u64),
@@ -127,7 +127,7 @@ struct World {
     clients: Vec<Client>,
     watchers: Vec<Watcher>,
     calls: BTreeMap<u64, Call>,
-    /// The next numbers for calls, writes and transfers.
+    /// The last id that was assigned to a call, write or transfer.
     numbers: u64,
     keys: u64,
     value_bytes_max: u64,
@@ -249,7 +249,7 @@ impl World {
         self.queue.insert((time.max(self.now), self.scheduled), event);
     }
 
-    /// A random time within the next `most` milliseconds.
+    /// Schedules an event at a random time within the next `most` milliseconds.
     fn schedule_within(&mut self, most: u64, event: Event) {
         let time = self.now + 1 + self.rng.below(most);
         self.schedule_at(time, event);
@@ -274,7 +274,7 @@ impl World {
         self.check_final_state()
     }
 
-    /// The next event.
+    /// Advances the time to the next event and handles it.
     fn step(&mut self) -> Verdict {
         let ((time, _), event) = self.queue.pop_first().ok_or("time ended")?;
         self.now = time;
@@ -285,7 +285,7 @@ impl World {
     fn fail_over(&mut self, silently: bool) -> Result<u64, String> {
         self.network.heal();
         self.healed_at = Some(0);
-        // Enough calls that some of them wait at a remaining member.
+        // Use ten clients, so that some calls wait at a surviving member.
         while self.clients.len() < 10 {
             self.clients.push(Client::default());
             self.schedule_within(500, Event::Client(self.clients.len() - 1));
@@ -325,7 +325,7 @@ impl World {
             Event::Wake(id, life) => {
                 let now = self.now;
                 if let Some(host) = self.running_host(id, life) {
-                    // It was paused meanwhile, or its disk was slow.
+                    // Postpone the wake-up while the process is paused or waits for a slow disk.
                     if let Some(until) = host.up.as_ref().map(|up| up.busy_until).filter(|until| *until > now) {
                         self.schedule_at(until, Event::Wake(id, life));
                         return Ok(());
@@ -381,7 +381,7 @@ impl World {
         Ok(())
     }
 
-    /// The host, while this process is running on it.
+    /// Returns the host if incarnation `life` is still running on it.
     fn running_host(&mut self, id: MemberId, life: u64) -> Option<&mut Host> {
         self.hosts.get_mut(&id).filter(|host| host.life == life && host.up.is_some())
     }
@@ -398,7 +398,7 @@ impl World {
         }
     }
 
-    /// A process reads its inbox as soon as it has finished the previous inputs.
+    /// Schedules a process to read its inbox as soon as it is no longer busy.
     fn wake(&mut self, id: MemberId) {
         let now = self.now;
         let Some(host) = self.hosts.get_mut(&id) else { return };
@@ -409,7 +409,7 @@ impl World {
         }
     }
 
-    /// A new process opens the directory.
+    /// Starts a new process on a host that is down.
     fn start(&mut self, id: MemberId) -> Verdict {
         let Some(host) = self.hosts.get_mut(&id).filter(|host| host.up.is_none() && !host.gone) else { return Ok(()) };
         if std::mem::take(&mut host.loses_power) {
@@ -423,7 +423,7 @@ impl World {
             return self.handle_exit(id, Some(end));
         }
         let _ = host.disk.take_spent_ms();
-        // Nobody was told about entries that were applied while it was opened.
+        // Record the revisions that were replayed during the start, because no sink saw them.
         if let Some(up) = &host.up {
             let missed = up.replica.machine().history(KeySpace::Cluster, self.model.revision().next());
             let missed = missed.map_err(|error| format!("member {id} starts and has no history: {error}"))?;
@@ -433,7 +433,7 @@ impl World {
         }
         self.schedule_within(tick_ms, Event::Tick(id, life));
         self.schedule_within(1_000, Event::LookAfter(id, life));
-        // Connections are established, and each side reports what it knows.
+        // Simulate the handshakes, in which both sides report their feature level.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         for other in others {
             self.schedule_within(100, Event::Arrive(other, Input::Level(id)));
@@ -442,7 +442,7 @@ impl World {
         self.check_member(id)
     }
 
-    /// Checks whether a process has ended.
+    /// Stops the host after an expected exit, and fails the run after an unexpected exit.
     fn handle_exit(&mut self, id: MemberId, end: Option<Exit>) -> Verdict {
         match end {
             None => Ok(()),
@@ -464,7 +464,7 @@ impl World {
         host.disk.kill_process();
         host.up = None;
         let gone = host.gone;
-        // Its connections are closed, and the others notice: immediately, if its machine is running.
+        // The others notice the closed connections: at once after a kill, or within 4 s after a power loss.
         let others: Vec<MemberId> = self.hosts.keys().copied().filter(|other| *other != id).collect();
         let within = if self.hosts[&id].loses_power { 4_000 } else { 20 };
         for other in others {
@@ -488,7 +488,7 @@ impl World {
     fn handle_output(&mut self, id: MemberId, woke: Result<StepOutput, Exit>) -> Verdict {
         let woke = match woke {
             Ok(woke) => woke,
-            // Nobody saw its last results; what it applied is checked with the next process.
+            // The output of the last step is lost. Its applied entries are checked after the restart.
             Err(end) => return self.handle_exit(id, Some(end)),
         };
         self.check_member(id)?;
@@ -531,7 +531,7 @@ impl World {
         Ok(())
     }
 
-    /// Creates hosts for new members. Removed ones end once another member tells them.
+    /// Creates hosts for new members, and stops a removed member once another member knows of the removal.
     fn follow_members(&mut self) {
         let new: Vec<MemberId> =
             self.members.members.iter().map(|member| member.id).filter(|id| !self.hosts.contains_key(id)).collect();
@@ -553,7 +553,7 @@ impl World {
             .map(|(id, _)| *id)
             .collect();
         for id in removed {
-            // It takes a moment to notice, and still talks to the others until then.
+            // Stop it after a random delay, during which the removed member still sends messages.
             if self.rng.chance(0.05) || self.healed_at.is_some() {
                 if let Some(host) = self.hosts.get_mut(&id) {
                     host.gone = true;

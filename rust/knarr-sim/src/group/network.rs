@@ -36,7 +36,7 @@ impl Network {
         self.cut.clear();
     }
 
-    /// No messages from `from` to `to` until `until`.
+    /// Drops all messages from `from` to `to` until the time `until`.
     pub fn cut(&mut self, from: MemberId, to: MemberId, until: u64) {
         self.cut.insert((from, to), until);
     }
@@ -75,7 +75,7 @@ pub(super) struct Transfer {
 }
 
 impl World {
-    /// The next piece of a snapshot file reaches its receiver, or fails to.
+    /// Delivers the next piece of a snapshot file, or fails the transfer.
     pub(super) fn deliver_piece(&mut self, number: u64) -> Verdict {
         let piece_bytes = 1 + self.rng.below(20_000) as usize;
         let Some(transfer) = self.transfers.get_mut(&number) else { return Ok(()) };
@@ -115,7 +115,7 @@ impl World {
         Ok(())
     }
 
-    /// A transfer has ended, and its sender is notified.
+    /// Ends a transfer and notifies its sender.
     pub(super) fn finish_transfer(&mut self, number: u64, whole: bool) {
         if let Some(transfer) = self.transfers.remove(&number) {
             let cut = self.network.is_cut(transfer.to, transfer.from, self.now);

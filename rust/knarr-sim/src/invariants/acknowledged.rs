@@ -7,7 +7,7 @@ use knarr_base::Revision;
 use super::Verdict;
 use crate::model::Model;
 
-/// `recovered`: the store's revision after the restart.
+/// Checks that `recovered`, the revision after a restart, is between the last acknowledged and the last proposed.
 pub fn check(model: &Model, recovered: Revision) -> Verdict {
     if recovered < model.acknowledged {
         return Err(format!("revision {} was acknowledged, {recovered} came back", model.acknowledged));

@@ -8,12 +8,12 @@ use knarr_base::{LogIndex, MemberId};
 
 use super::Verdict;
 
-/// The state's digest after each entry at which some member stopped, and that member.
+/// The first digest that was reported for each applied index, and the member that reported it.
 #[derive(Debug, Default)]
 pub struct Agreement(BTreeMap<LogIndex, (u64, MemberId)>);
 
 impl Agreement {
-    /// `member` has applied everything up to `applied`, and its state has this digest.
+    /// Checks that `member` has the same digest at index `applied` as all other members.
     pub fn check(&mut self, member: MemberId, applied: LogIndex, digest: u64) -> Verdict {
         let (known, other) = *self.0.entry(applied).or_insert((digest, member));
         if known == digest {

@@ -6,8 +6,8 @@ use knarr_raft::OpenError;
 
 use super::Verdict;
 
-/// `outcome`: the error, None if it started. `sector`: the position of the flipped bit; `exact`: the file consists of
-/// sectors, not pages.
+/// Checks that `outcome`, the error from opening, names the damaged file and `sector`. Unless `exact`, an earlier
+/// offset is accepted too, because snapshots report the start of a page.
 pub fn check(outcome: Option<&OpenError>, file: &str, sector: u64, exact: bool) -> Verdict {
     match outcome {
         Some(OpenError::Damaged { file: named, offset, .. })

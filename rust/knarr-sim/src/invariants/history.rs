@@ -8,7 +8,7 @@ use knarr_store::Change;
 use super::Verdict;
 use crate::model::Model;
 
-/// `changes`: the history from revision `from` to the end.
+/// Checks `changes`, the history from revision `from` on, against the model.
 pub fn check(model: &Model, from: Revision, changes: &[Change]) -> Verdict {
     let mut wanted = (from.0..=model.revision().0).flat_map(|revision| {
         let revision = Revision(revision);

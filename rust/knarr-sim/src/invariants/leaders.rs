@@ -13,13 +13,13 @@ use super::Verdict;
 pub struct Leaders(BTreeMap<Term, MemberId>);
 
 impl Leaders {
-    /// `member` reports that it leads in `term`.
+    /// Records that `member` leads in `term`, and checks that no other member did.
     pub fn check(&mut self, term: Term, member: MemberId) -> Verdict {
         let known = *self.0.entry(term).or_insert(member);
         if known == member { Ok(()) } else { Err(format!("members {known} and {member} both lead in term {term}")) }
     }
 
-    /// Terms that had a leader.
+    /// The number of terms that had a leader.
     #[must_use]
     pub fn count(&self) -> u64 {
         self.0.len() as u64

@@ -12,5 +12,5 @@ pub mod reads;
 pub mod recovery;
 pub mod watches;
 
-/// A violated invariant, as a message.
+/// The result of a check. The error describes the violated invariant.
 pub type Verdict = Result<(), String>;

@@ -10,24 +10,24 @@ use knarr_base::Revision;
 
 use super::Verdict;
 
-/// The newest state in any response so far.
+/// Tracks the highest revision in any response so far.
 #[derive(Debug, Default)]
 pub struct Order {
     told: Revision,
 }
 
-/// An operation that has begun, and what was known then.
+/// The highest acknowledged revision at the start of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OperationStart(Revision);
 
 impl Order {
-    /// An operation begins.
+    /// Records the start of an operation.
     #[must_use]
     pub fn begin(&self) -> OperationStart {
         OperationStart(self.told)
     }
 
-    /// The response: it read state `at`, or (`wrote`) created it.
+    /// Checks that a response is not stale. The operation read revision `at`, or created it if `wrote`.
     pub fn end(&mut self, began: OperationStart, at: Revision, wrote: bool) -> Verdict {
         self.told = self.told.max(at);
         if at > began.0 || at == began.0 && !wrote {

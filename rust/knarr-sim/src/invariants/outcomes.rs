@@ -9,7 +9,7 @@ use knarr_base::Revision;
 
 use super::Verdict;
 
-/// All writes, by the numbers that their writers gave them.
+/// The outcomes of all writes, by write id.
 #[derive(Debug, Default)]
 pub struct Outcomes {
     happened: BTreeMap<u64, Revision>,
@@ -18,7 +18,7 @@ pub struct Outcomes {
 }
 
 impl Outcomes {
-    /// The store's history contains the write at `revision`.
+    /// Records that a write was applied at `revision`. Fails if it was applied or refused before.
     pub fn record_applied(&mut self, write: u64, revision: Revision) -> Verdict {
         if let Some(before) = self.happened.insert(write, revision) {
             return Err(format!("write {write} happened twice, at revisions {before} and {revision}"));
@@ -29,12 +29,12 @@ impl Outcomes {
         Ok(())
     }
 
-    /// Its writer was told that it happened, and at which revision.
+    /// Records that a write was acknowledged, and at which revision.
     pub fn acknowledge(&mut self, write: u64, revision: Option<Revision>) {
         self.acknowledged.insert(write, revision);
     }
 
-    /// Its writer was told that it did not happen.
+    /// Records that a write was refused. Fails if it was applied.
     pub fn refuse(&mut self, write: u64) -> Verdict {
         self.refused.insert(write);
         match self.happened.get(&write) {

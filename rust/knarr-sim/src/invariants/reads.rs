@@ -8,7 +8,7 @@ use knarr_store::{KeySpace, Machine};
 use super::Verdict;
 use crate::model::Model;
 
-/// Compares a read of everything at `at`.
+/// Compares all keys at revision `at` with the model.
 pub fn check(model: &Model, machine: &Machine, at: Revision) -> Verdict {
     let (page, _) = machine.range(KeySpace::Cluster, b"", b"", Some(at), 0).map_err(|error| error.to_string())?;
     let found: Vec<_> = page.records.iter().map(|(key, record)| (key.clone(), record.value.clone())).collect();

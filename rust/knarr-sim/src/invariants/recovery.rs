@@ -12,13 +12,13 @@ pub struct FinalState {
     pub member: MemberId,
     pub votes: bool,
     pub leads: bool,
-    /// It has answered a write and a linearizable read that began after the last fault.
+    /// Whether the member has answered a write and a linearizable read since the faults ended.
     pub served: bool,
     pub applied: LogIndex,
     pub digest: u64,
 }
 
-/// `members`: the expected number. `seen`: the existing ones.
+/// Checks that `members` members exist, that exactly one leads, and that all vote, serve and agree.
 pub fn check(members: usize, seen: &[FinalState]) -> Verdict {
     if seen.len() != members {
         return Err(format!("{} of {members} members are there", seen.len()));

@@ -8,7 +8,7 @@ use knarr_store::Change;
 use super::Verdict;
 use crate::model::Model;
 
-/// A member reports `changes` of `revision` to a watcher that expects revision `next`.
+/// Checks that a watcher receives the expected revision `next`, with the same changes as the model.
 pub fn check(model: &Model, next: Revision, revision: Revision, changes: &[Change]) -> Verdict {
     if revision != next {
         return Err(format!("a watcher waits for revision {next} and hears of {revision}"));
