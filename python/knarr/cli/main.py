@@ -15,7 +15,7 @@ from pathlib import Path
 from knarr.cli.client_setup import local_kubeconfig, write_utf8
 from knarr.cli.verbs import verb_names
 
-#: Most of kubectl's commands end before they have allocated so many objects, so the collector never runs.
+#: Most of kubectl's commands allocate fewer objects than this, so the garbage collector never runs.
 _ALLOCATIONS_BETWEEN_COLLECTIONS = 200_000
 
 
@@ -70,5 +70,5 @@ def open_standard_files() -> None:
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)
-    if sys.stderr is None:  # output to None goes to standard output
+    if sys.stderr is None:  # Otherwise print(file=sys.stderr) would write to standard output.
         sys.stderr = os.fdopen(2, "w", closefd=False)

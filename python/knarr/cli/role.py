@@ -40,4 +40,4 @@ def run_role(name: str, start: Callable[[], None]) -> None:
             notify.report_refusal(os_error_refusal(cause))
         raise
     finally:
-        gc.freeze()  # at its exit, Python would search all objects for cycles, several times
+        gc.freeze()  # Otherwise Python would search all objects for cycles several times at exit.

@@ -159,7 +159,7 @@ def _context(merged: Object, name: str, cluster: str, user: str, where: str) -> 
     name = name or merged["current-context"]
     if not name and not cluster:
         known = ", ".join(merged["contexts"]) or "none"
-        kind = ConfigError if user else NoContextError  # --server must not make it forget the user
+        kind = ConfigError if user else NoContextError  # With NoContextError, --server would drop the user.
         raise kind(f"{where}: no current context; choose one of its contexts ({known})")
     chosen = _find_entry(merged, "contexts", name, where) if name else {}
     return chosen | {field: value for field, value in (("cluster", cluster), ("user", user)) if value}
@@ -197,7 +197,7 @@ def _connection(merged: Object, chosen: Object, where: str) -> Connection:
 
 
 def _has_credentials(user: Object) -> bool:
-    """Static credentials win over an exec plugin, as in client-go."""
+    """Whether the user has static credentials, which win over an exec plugin, as in client-go."""
     has_pair = all(user.get(name) or user.get(f"{name}-data") for name in ("client-certificate", "client-key"))
     return has_pair or any(user.get(name) for name in ("token", "tokenFile", "username"))
 

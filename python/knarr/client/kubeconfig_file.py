@@ -48,7 +48,7 @@ FIELDS: Final[Mapping[str, Mapping[str, Any]]] = {
         "exec": EXEC_FIELDS,
     },
 }
-#: The whole file. A list stands for a list of its one item.
+#: The schema of the whole file. `[X]` means a list whose items have the schema X.
 _SCHEMA: Final[Mapping[str, Any]] = {
     "current-context": str,
     "clusters": [{"name": str, "cluster": {**FIELDS["clusters"], "extensions": [{"name": str}]}}],

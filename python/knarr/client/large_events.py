@@ -32,7 +32,7 @@ _rates: WeakKeyDictionary[asyncio.AbstractEventLoop, FairRate] = WeakKeyDictiona
 
 
 def decode_header(line: bytes) -> Object | None:
-    """A large event with only the identity of its object. None if it is small, or has an unusual order of fields."""
+    """Decode only a large event's type and object identity. None if it is small, or its field order is unusual."""
     if len(line) < LARGE_BYTES or (found := _HEADER.match(line)) is None:
         return None
     event: Object = json.loads(found[0] + b"}}}")
@@ -40,7 +40,7 @@ def decode_header(line: bytes) -> Object | None:
 
 
 class LargeEvents:
-    """The waiting events of one watch. handle: decodes and applies one."""
+    """Queues the large events of one watch. `handle` decodes and applies an event."""
 
     def __init__(self, handle: Callable[[bytes], object]) -> None:
         self._handle = handle

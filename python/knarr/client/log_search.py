@@ -62,7 +62,7 @@ class LogLine:
 
     @staticmethod
     def decode(encoded: bytes) -> LogLine:
-        """Raises ApiError for an invalid record."""
+        """Parse a record. Raises ApiError if it is invalid."""
         try:
             record = json.loads(encoded)
             message, exact = record["message"], record.get("messageBase64")
@@ -81,7 +81,7 @@ _COPIED: Final = frozenset(LogLine.__slots__) - {"timestamp", "message", "data",
 
 
 class LogNotice(UserWarning):
-    """Something to know about a result, usually that lines are missing. lines: how many; 0 if that is unknown."""
+    """A warning about a result, usually that lines are missing. `lines` is their count, or 0 if it is unknown."""
 
     def __init__(self, reason: str, message: str, node: str = "", lines: int = 0) -> None:
         super().__init__(reason, message, node, lines)

@@ -29,7 +29,7 @@ _HOP_BY_HOP_HEADERS: Final = frozenset(("connection", "keep-alive", "proxy-conne
 
 
 class _Login(NamedTuple):
-    """What a credential plugin has answered."""
+    """The user's credentials, from the kubeconfig or a credential plugin."""
 
     token: str
     certificate: str  # with its key, as PEM, or ""
@@ -56,7 +56,7 @@ class Head:
 
 
 async def read_head(reader: asyncio.StreamReader) -> Head:
-    """Raises ValueError for what is not HTTP, and IncompleteReadError at the end of the connection."""
+    """Read the start line and headers. Raises ValueError if they are not HTTP, and IncompleteReadError at EOF."""
     lines = (await reader.readuntil(b"\r\n\r\n")).decode("latin-1").split("\r\n")
     first = [*lines[0].split(" ", 2), ""]  # a response may lack the reason
     pairs = [line.partition(":") for line in lines[1:] if line]

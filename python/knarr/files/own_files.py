@@ -45,7 +45,7 @@ def syntax_trees(data: bytes) -> list[YamlNode]:
     except UnicodeDecodeError as error:
         raise FileError(data.count(b"\n", 0, error.start) + 1, "this is not UTF-8 text") from None
     except ValueError as error:
-        # Pasted from a web page; the parser fails later.
+        # Text pasted from a web page may have a no-break space, for which the parser blames a later place.
         before, space, _ = data.partition(":\N{NO-BREAK SPACE}".encode())
         if space:
             raise FileError(before.count(b"\n") + 1, "a no-break space follows the colon: type a plain one") from None
@@ -71,7 +71,7 @@ class Builder:
     last_merge_wins: bool = False  # among several `<<` in one mapping
 
     def build(self, root: YamlNode) -> Any:
-        """Raises FileError."""
+        """Convert a syntax tree to its value. Raises FileError."""
         try:
             return self._value(root)
         except YamlError as error:

@@ -15,7 +15,7 @@ from knarr.files.own_files import Builder, FileError, syntax_trees
 
 T = TypeVar("T")
 
-#: How a scheduler in a process of its own reaches the server. Files of kube-scheduler usually have them.
+#: These fields apply only to a standalone scheduler. Files of kube-scheduler usually have them.
 _PROCESS_FIELDS: Final = ("clientConnection", "leaderElection")
 _NOT_A_WEIGHT: Final = re.compile(r'(?<=\.weight: Invalid value: )("(?:[^"\\]|\\.)*"|-?\d*\.\d+|true|false): .*')
 

@@ -10,7 +10,7 @@ from knarr.kits.package_files import package_file
 
 
 class Build(NamedTuple):
-    """Without a stamp, only the version is known."""
+    """The version and commit of this build. Without a stamp, only the version is known."""
 
     version: str
     commit: str = ""

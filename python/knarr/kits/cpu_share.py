@@ -15,7 +15,7 @@ DELAY_SECONDS_MAX = 5.0
 
 
 class CpuShare:
-    """A tenant gets `cores` after a burst, if another one has recently begun a request. Any thread may use it."""
+    """Limits a tenant to `cores` after a burst, while another tenant is active. It is thread-safe."""
 
     def __init__(
         self,

@@ -10,7 +10,7 @@ from knarr.kits.system.process import Process
 BUSY_SHARE_MIN = 0.1
 """Processes count as busy if they worked for this part of a period. A loop that only retries stays below it."""
 BUSY_PERIODS_MAX = 20
-"""An endless loop is busy too, so being busy cannot extend a deadline for ever."""
+"""How often busy processes can extend a deadline. It is limited, because an endless loop is busy too."""
 
 
 class Deadline:

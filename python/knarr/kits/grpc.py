@@ -34,7 +34,7 @@ class Service:
         self._unary: dict[str, Any] = {}
 
     async def call(self, method: str, request: Any, timeout_seconds: float | None = None) -> Any:
-        """The response message."""
+        """Make a unary call, and return the response."""
         callable_ = self._unary.get(method)
         if callable_ is None:
             path, serialize, parse = self._method(method)

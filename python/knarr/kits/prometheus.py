@@ -45,7 +45,7 @@ def exponential(first: float, factor: float, count: int) -> tuple[float, ...]:
 
 
 class _Metric:
-    """Each series is a list of numbers."""
+    """The base of counters and histograms. It stores each series as a list of numbers."""
 
     def __init__(self, name: str, help: str, labels: Sequence[str], size: int) -> None:
         self._name, self._help, self._labels, self._size = name, help, labels, size

@@ -26,7 +26,7 @@ class Writer(Protocol):
 async def pump(
     writer: Writer, chunks: AsyncIterator[bytes], keep_alive: bytes = b"", stall_seconds: float | None = None
 ) -> None:
-    """Returns when the chunks end or the client leaves, and closes them.
+    """Write chunks until they end or the client disconnects, then close the iterator.
 
     keep_alive: is written while no chunks arrive. stall_seconds: a client that reads nothing for this long has left.
     """
@@ -51,11 +51,11 @@ async def _next(chunks: AsyncIterator[bytes]) -> bytes | None:
 
 
 async def _write(writer: Writer, chunk: bytes, stall_seconds: float | None) -> bool:
-    """Returns whether the client is still there. It waits without a thread, which a client could keep forever."""
+    """Write a chunk; False if the client is gone. It polls, because a slow client could hold a thread forever."""
     for start in range(0, len(chunk), PIECE_BYTES_MAX):
         piece, backoff = chunk[start : start + PIECE_BYTES_MAX], Backoff(*WRITE_RETRY_SECONDS)
         began = time.monotonic()
-        while (written := writer.try_write(piece)) is None:  # the core has no event for this
+        while (written := writer.try_write(piece)) is None:  # Poll: the core does not signal free space.
             if stall_seconds is not None and time.monotonic() - began > stall_seconds:
                 return False
             await asyncio.sleep(backoff.next())

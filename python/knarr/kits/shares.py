@@ -24,7 +24,7 @@ TENANT: ContextVar[str] = ContextVar("tenant", default="")
 
 
 class _Queues(Generic[T]):
-    """Decides which waiting item runs next: one of the tenant with the fewest running. Equal tenants take turns."""
+    """Picks the next item from the tenant with the fewest running items. Tied tenants take turns."""
 
     def __init__(self, size: int, share: int) -> None:
         self._size, self._share = size, share
@@ -135,7 +135,7 @@ class FairRate:
         return max(self._full_at.get(TENANT.get(), 0.0) - self._burst_seconds - self._clock(), 0.0)
 
     async def wait(self) -> None:
-        """A tenant's tasks pass in order, and at most one in each round of the event loop."""
+        """Wait until the tenant is out of debt. Its tasks continue in order, at most one per event loop iteration."""
         async with self._lines.hold():
             await asyncio.sleep(self.delay())
 
@@ -151,7 +151,7 @@ class FairRate:
 
 
 class FairAmounts:
-    """An amount of which the holders of one tenant get at most `share`. When all of `size` is taken, each tenant
+    """A budget of `size`, such as bytes, of which one tenant gets at most `share`. When all of it is taken, each tenant
     still gets `minimum`."""
 
     def __init__(self, size: int, share: int, minimum: int = 0) -> None:

@@ -214,13 +214,13 @@ def report_healthy() -> None:
 
 
 def report_member(name: str, member: object, reason: str | None) -> None:
-    """Report on one of several things that the calling supervised task runs, such as a watch. None: it works."""
+    """Report why one part of the calling supervised task fails, such as a watch. A reason of None clears it."""
     if (task := _current.get()) is not None:
         task.health.set_member(name, member, None if reason is None else TaskFailure(reason, critical=False))
 
 
 def describe_error(error: BaseException) -> str:
-    """One line for an operator. Groups are replaced by their members."""
+    """Describe an error on one line. An exception group is described by its members."""
     if isinstance(error, BaseExceptionGroup):
         return "; ".join(dict.fromkeys(describe_error(member) for member in error.exceptions))
     text, kind = " ".join(str(error).split()), type(error)

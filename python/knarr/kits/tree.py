@@ -177,7 +177,7 @@ def remove(root: Path) -> None:
 
 
 def _remove_if_empty(entry: Entry) -> bool:
-    """rmdir fails with EBUSY at every mount point. Device numbers would not reveal a bind mount."""
+    """Try rmdir. It raises EBUSY at every mount point, even a bind mount, which device numbers would not reveal."""
     try:
         os.rmdir(entry.name, dir_fd=entry.parent)
     except OSError as error:

@@ -24,7 +24,7 @@ _LOCAL: Final = re.compile(r"\|-- (\S+)\n\s+/32 host LOCAL")
 
 
 def is_local(connection: Connection, proc: Path = Path("/proc")) -> bool:
-    """Whether all of its servers are on this machine or in one of its network namespaces."""
+    """Whether all of the connection's servers are on this machine, in any of its network namespaces."""
     if connection.proxy:
         return False
     addresses: set[str] = set()
@@ -52,7 +52,7 @@ def _local_addresses(proc: Path) -> set[str]:
             lines = (process / "net" / "if_inet6").read_text().splitlines()
             found.update(str(IPv6Address(bytes.fromhex(line.split()[0]))) for line in lines)
             seen.add(namespace)
-        except OSError:  # it ended, or is somebody else's
+        except OSError:  # The process has ended, or belongs to another user.
             continue
     return found
 

@@ -115,7 +115,7 @@ class HollowNodes:
             self._core.advance(clock.ahead())
 
     async def _paths(self) -> AsyncIterator[str]:
-        """The paths that a node watches in addition to its pods: the wanted number, of served kinds."""
+        """The paths that a node watches besides its pods. Kinds that are not served are replaced by ConfigMaps."""
         kinds, left = Kinds(self._client, ""), self._watches - 1
         for word, selector in _KUBELET_WATCHES[:left]:
             try:
@@ -138,7 +138,7 @@ class HollowNodes:
 
     @property
     def running(self) -> _core.HollowNodes:
-        """Raises RuntimeError before start()."""
+        """The core's running nodes. Raises RuntimeError before start()."""
         if self._core is None:
             raise RuntimeError("hollow nodes can be used only between start() and stop()")
         return self._core
@@ -156,7 +156,7 @@ class HollowNodes:
         return [f"{self.prefix}{number}" for number in range(first, first + count)]
 
     async def advance(self, seconds: float) -> None:
-        """Advance their clock, and renew every Lease."""
+        """Advance the nodes' clock, and renew every Lease."""
         self.running.advance(seconds)
         await self._client.wire.do(self.running.renew)
 

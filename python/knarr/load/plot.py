@@ -13,7 +13,7 @@ from knarr.load.report import Result, seconds
 _WIDTH, _LEFT, _RIGHT = 960, 84, 936
 _AREA_HEIGHT: Final = 240
 _LINE_HEIGHT: Final = 16  # of a row of labels
-_LETTER_WIDTH: Final = 7.5  # generous, because the font is not known
+_LETTER_WIDTH: Final = 7.5  # An overestimate, because the font is not known.
 _LABEL_ROWS_MAX: Final = 4
 _RED: Final = "#b00020"
 _COLORS: Final = ("#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9", "#7f7f7f", "#000000")

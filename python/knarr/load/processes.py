@@ -96,7 +96,7 @@ def _sockets(pid: int, port: int | None = None) -> list[_Socket]:
 
 
 def _open_files(pid: int) -> set[str]:
-    """What its descriptors link to; empty if it has ended, or is somebody else's."""
+    """The targets of a process's file descriptors; empty if it has ended, or belongs to another user."""
     links = set()
     with suppress(OSError):
         for descriptor in (_PROC / str(pid) / "fd").iterdir():
@@ -146,7 +146,7 @@ def listener(address: str, port: int) -> int | None:
 
 
 def address_of(url: str) -> tuple[str, int]:
-    """Raises OSError if the host has no address."""
+    """Resolve a URL to an IP address and port. Raises OSError if the host has no address."""
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     return str(socket.getaddrinfo(parts.hostname, port, type=socket.SOCK_STREAM)[0][4][0]), port

@@ -28,8 +28,8 @@ _RATE: Final = 1e5  # deletions per second: as fast as the server responds
 async def remove(
     client: HttpClient, steps: Steps, nodes: HollowNodes | None, kinds: set[Resource], say: Reporter
 ) -> None:
-    """Namespaces first, because the nodes have to terminate their pods. kinds: the cluster-scoped kinds that the run
-    created. Raises Refusal with the command to run later."""
+    """Delete the run's objects: namespaces first, because the nodes have to terminate their pods. `kinds` are the
+    cluster-scoped kinds that the run created. Raises Refusal with the command to run later."""
     places = [(NAMESPACES, ""), *((kind, "") for kind in sorted(kinds - {NAMESPACES, NODES}, key=str))]
     for resource, namespace in places:
         await _sweep_all(client, steps, resource, namespace, say)
@@ -43,8 +43,8 @@ async def remove(
 
 
 async def _delete_numbered(client: HttpClient, path: str, count: int) -> None:
-    """Uses the core's threads, which is ten times as fast for thousands of objects. Failures are deleted again
-    later."""
+    """Delete objects 1 to `count` from the core's threads, which is ten times as fast for thousands of objects. The
+    caller retries those that fail."""
     volley = _core.Volley(client.transport, "DELETE", [path], range(1, count + 1), _RATE, together=_CONCURRENCY)
     try:
         while not volley.ended:

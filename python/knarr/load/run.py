@@ -266,7 +266,7 @@ class _Run:
         if self._nodes is not None:
             await self._add_nodes(self._nodes)
         end = time.monotonic() + _READY_MAX
-        for name in self._namespaces:  # pods are refused without it
+        for name in self._namespaces:  # Wait for the default ServiceAccount, without which pods are rejected.
             while True:
                 try:
                     await self._client.request("GET", f"/api/v1/namespaces/{name}/serviceaccounts/default")

@@ -51,7 +51,7 @@ class Metrics:
 
 
 async def scrape(client: HttpClient) -> Metrics | None:
-    """None if the server has no metrics, or refuses access to them."""
+    """Fetch /metrics. Returns None if the server has none, or refuses access."""
     try:
         return Metrics((await client.request("GET", "/metrics", timeout_seconds=10)).decode())
     except ApiError:

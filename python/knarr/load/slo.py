@@ -13,7 +13,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
-_MUTATING: Final = 1.0  # seconds, at the 99th percentile, like all of these
+_MUTATING: Final = 1.0  # In seconds at the 99th percentile, like all limits here.
 _READS: Final = {"resource": 1.0, "namespace": 5.0, "cluster": 30.0}
 _POD_START: Final = 5.0
 _MUTATIONS: Final = ("create", "update", "patch", "delete")

@@ -37,7 +37,7 @@ from knarr.sdk.kinds import Kinds
 
 LABEL: Final = "knarr.dev/load"
 _SILENCE_MAX: Final = 10.0  # seconds that a server may be away before the run gives up
-_OUTAGE_MAX: Final = 60.0  # the same once the run itself has caused a fault
+_OUTAGE_MAX: Final = 60.0  # Replaces _SILENCE_MAX once the run itself has caused a fault.
 _POLL_SECONDS: Final = 0.05  # between checks of running requests
 _DRAIN_SECONDS: Final = 0.25  # between checks of the background activity
 _MERGE: Final = "application/merge-patch+json"
@@ -57,7 +57,7 @@ class Progress:
     """The progress of a step."""
 
     def __init__(self, what: str, total: int, most: float | None = None) -> None:
-        """most: the timeout in seconds, if it waits instead of sending."""
+        """`most` is the timeout in seconds, for a step that waits instead of sending requests."""
         self.what, self.total, self.done, self._most = what, total, 0, most
         self.began = time.monotonic()
 
@@ -76,7 +76,7 @@ class ObjectSet:
 
     resource: Resource
     name: str
-    revisions: dict[int, int] = field(default_factory=dict)  # the last written ones, by number
+    revisions: dict[int, int] = field(default_factory=dict)  # The last written revision, by object number.
 
 
 class Steps:
@@ -142,7 +142,7 @@ class Steps:
         return list(self._made.values())
 
     async def resource(self, word: str) -> Resource:
-        """Raises InputError for a kind that is not served."""
+        """Resolve the name of a kind. Raises InputError if it is not served."""
         return (await self._kinds.find(word)).resource
 
     def track(self, resource: Resource) -> _core.Track:
@@ -179,7 +179,7 @@ class Steps:
     # ---- steps ----
 
     async def do(self, step: words.Step) -> None:
-        """Raises Refusal if the user has to change something, and WaitTimeout."""
+        """Run one step. Raises WaitTimeout, or Refusal if the user has to change something."""
         if isinstance(step, words.Together):
             await self._together(step.steps)
             return

@@ -91,7 +91,7 @@ class Cluster:
 
     def start(self) -> Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
-        if set(_cluster_pids) - {os.getpid()}:  # its threads may have held locks, such as that of an import
+        if set(_cluster_pids) - {os.getpid()}:  # The parent's threads may have held locks, such as an import's.
             raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
         with contextlib.ExitStack() as cleanup:
             _cluster_pids.append(os.getpid())
@@ -258,7 +258,7 @@ async def _until_next_timer() -> float:
 
 
 def _await_untainted(server: ApiServer, name: str) -> None:
-    """A new Node has the taint not-ready until the controller has seen that it is Ready."""
+    """Wait until the controller has removed a new Node's not-ready taint."""
     end = time.monotonic() + _UNTAINT_SECONDS_MAX
     while node := server.local.get({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}}):
         if all(taint["key"] != _NOT_READY for taint in node["spec"].get("taints", ())):
@@ -269,7 +269,7 @@ def _await_untainted(server: ApiServer, name: str) -> None:
 
 
 def ensure_account(server: ApiServer) -> None:
-    """The ServiceAccount for pods in the namespace default, so that nobody has to wait for its controller."""
+    """Create the default namespace's ServiceAccount, so that tests need not wait for its controller."""
     account = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default", "namespace": "default"}}
     if server.local.get(account) is None:
         server.local.create(account)
@@ -280,7 +280,7 @@ def temporary_folder() -> Any:
     """A folder that is deleted at the end, even if this process is killed."""
     place = _TMPFS if os.access(_TMPFS, os.W_OK) else None
     folder = tempfile.mkdtemp(prefix="knarr-", dir=place)
-    # It reads until the other end of the pipe is closed. The kernel closes it whichever way a process ends.
+    # The shell waits until the pipe is closed, which the kernel does however this process ends.
     watcher = subprocess.Popen(
         ["/bin/sh", "-c", 'read -r _; rm -rf "$1"', "sh", folder], stdin=subprocess.PIPE, start_new_session=True
     )

@@ -35,7 +35,7 @@ def command(kubeconfig: str | None, context_name: str | None, port: int) -> None
 
 
 def _connection(kubeconfig: str | None, context_name: str) -> Connection:
-    """As for kubectl's commands, a user without a kubeconfig gets that of the cluster on this host."""
+    """Connect like kubectl's commands: without a kubeconfig, use the cluster on this host."""
     from knarr.cli.client_setup import local_kubeconfig
     from knarr.client.kubeconfig import NoKubeconfigError, connect
 

@@ -75,7 +75,7 @@ def command(
         raise Refusal(message, "to test it anyway, add --yes-load-this-server")
     if html is not None and (Path(html).is_dir() or not os.access(Path(html).absolute().parent, os.W_OK)):
         raise Refusal(f"{html} cannot be written", "name a file in an existing, writable folder")
-    logging.getLogger("knarr").addHandler(logging.NullHandler())  # the result counts failures
+    logging.getLogger("knarr").addHandler(logging.NullHandler())  # Hide logs: the result counts failures.
     held = False
 
     def show(result: report.Result) -> None:

@@ -39,7 +39,7 @@ def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, A
 
 
 def s3_settings(location: str, data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
-    """A local file can be read whatever state the host's settings are in."""
+    """The settings for an s3:// URL. A local file needs none, so broken settings do not keep it from being read."""
     return host_settings(data_dir, given) if is_url(location) else {}
 
 

@@ -59,7 +59,7 @@ def command(
 
 
 def _diagnose(session: Session, words: list[str], all_namespaces: bool) -> Diagnosis:
-    """`words` is the kind and the name, or empty."""
+    """Diagnose the object that `words` names by kind and name or, without words, the namespace or cluster."""
     from knarr.client.wire import finish
     from knarr.diagnosis import diagnose, diagnose_all
     from knarr.sdk.kinds import Kinds

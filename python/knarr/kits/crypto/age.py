@@ -85,8 +85,8 @@ class Writer(io.RawIOBase):
 
 
 class Reader(io.RawIOBase):
-    """Decrypts a buffered file. Raises NoMatchingKey, and Damaged at any read; only one that reaches the end shows that
-    the file is complete."""
+    """Decrypts a buffered file. Raises NoMatchingKey, and Damaged at any read. The file is known to be complete only
+    after it was read to the end."""
 
     def __init__(self, file: IO[bytes], identities: Sequence[bytes]) -> None:
         self._chunks = _chunks(file, _file_key(file, identities))
@@ -169,7 +169,7 @@ def _encode(data: bytes) -> bytes:
 
 
 def _decode(text: bytes) -> bytes:
-    """32 bytes from their 43 characters."""
+    """Decode 43 characters of unpadded base64 into 32 bytes."""
     data = base64.b64decode(text + b"=") if re.fullmatch(rb"[A-Za-z0-9+/]{43}", text) else b""
     if _encode(data) != text:
         raise Damaged("the header is invalid")

@@ -21,7 +21,7 @@ def format_identity(key: bytes) -> str:
 
 
 def parse_recipient(text: str) -> bytes:
-    """Raises ValueError."""
+    """Parse a public key, `age1...`. Raises ValueError."""
     key = _decode(_RECIPIENT, text)
     if not any(key):
         raise ValueError("the key is zero")

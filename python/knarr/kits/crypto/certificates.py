@@ -32,8 +32,8 @@ class Leaf:
     common_name: str
     organization: str | None = None
     names: tuple[str, ...] = ()  # DNS names and addresses of a server; empty for a client
-    both: bool = False  # for servers and clients
-    host: str = ""  # `NAME:TIME`, whose certificate it is and when that host joined, so that it can be revoked
+    both: bool = False  # Whether it is valid for both server and client authentication.
+    host: str = ""  # `NAME:TIME`: the host's name and join time, by which the certificate can be revoked.
 
     @property
     def usages(self) -> list[x509.ObjectIdentifier]:
@@ -120,7 +120,7 @@ def general_names(names: Iterable[str]) -> list[x509.GeneralName]:
 
 
 def certificate_of(pem: str) -> x509.Certificate:
-    """Raises ValueError."""
+    """Raises ValueError for invalid PEM."""
     return x509.load_pem_x509_certificate(pem.encode())
 
 
@@ -145,7 +145,7 @@ def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> 
 
 
 def host_of(certificate: x509.Certificate) -> str:
-    """The certificate's `Leaf.host`, or "" if it has none."""
+    """The host's `NAME:TIME` in a certificate, or "" if it has none."""
     return "".join(str(each.value) for each in certificate.subject.get_attributes_for_oid(NameOID.DN_QUALIFIER))
 
 
@@ -162,6 +162,6 @@ def key_hash(certificate: bytes) -> str:
 
 
 def pem_of_key(key: ec.EllipticCurvePrivateKey, *, sec1: bool = False) -> bytes:
-    """sec1: as `EC PRIVATE KEY` instead of PKCS #8."""
+    """Encode a private key as PKCS #8 or, with `sec1`, as `EC PRIVATE KEY`."""
     form = serialization.PrivateFormat.TraditionalOpenSSL if sec1 else serialization.PrivateFormat.PKCS8
     return key.private_bytes(PEM, form, serialization.NoEncryption())

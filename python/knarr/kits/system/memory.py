@@ -6,6 +6,6 @@ import ctypes
 
 
 def release_memory() -> None:
-    """glibc keeps what C libraries have freed, in one arena for each thread. Other C libraries lack the function."""
+    """Call malloc_trim, if libc has it. glibc otherwise keeps freed memory, in one arena for each thread."""
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)

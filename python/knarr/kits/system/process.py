@@ -100,7 +100,7 @@ class Process:
             os.close(descriptor)
 
     def end(self, grace_seconds: float) -> None:
-        """Send SIGTERM, and after `grace_seconds` SIGKILL to those that are left."""
+        """Send SIGTERM, and SIGKILL if the process still runs after `grace_seconds`."""
         self.signal(signal.SIGTERM)
         if not self.wait(grace_seconds):
             self.signal(signal.SIGKILL)

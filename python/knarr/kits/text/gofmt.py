@@ -70,7 +70,7 @@ def format_go_syntax(value: Any) -> str:
 
 
 def number(value: float) -> str:
-    """With as few digits as possible, and with an exponent from a million on: `1.5`, `1e+06`."""
+    """Format with as few digits as possible, and with an exponent from a million on: `1.5`, `1e+06`."""
     if not math.isfinite(value):
         return "NaN" if math.isnan(value) else "+Inf" if value > 0 else "-Inf"
     digits = next(digits for digits in range(17) if float(f"{value:.{digits}e}") == value)
@@ -106,7 +106,7 @@ def quoted(text: str) -> str:
 
 
 def sprintf(template: str, values: Sequence[Any]) -> str:
-    """Mistakes become part of the text, as in Go: `%!d(string=x)`."""
+    """Format like Go's Sprintf. Errors become part of the text: `%!d(string=x)`."""
     rest = list(values)
 
     def replace(found: re.Match[str]) -> str:

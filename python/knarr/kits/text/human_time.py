@@ -14,7 +14,7 @@ _YEAR: Final = 365 * _DAY
 
 
 def duration(seconds: float) -> str:
-    """Two or three digits that matter: `5m30s`, `3d4h`, `2y10d`."""
+    """Format a duration with two or three significant digits: `5m30s`, `3d4h`, `2y10d`."""
     total = int(seconds)
     if total < -1:
         return "<invalid>"

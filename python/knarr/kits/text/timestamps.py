@@ -12,7 +12,7 @@ _PARTS: Final = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(?:\.(\d+))?(Z|[+-]
 
 
 def parse_time(text: str) -> datetime:
-    """Raises ValueError, also for a time without a zone."""
+    """Parse an RFC 3339 time. Raises ValueError, also for a time without a zone."""
     time = datetime.fromisoformat(text)
     if time.tzinfo is None:
         raise ValueError(f"{text!r} is not an RFC 3339 time")
@@ -20,7 +20,7 @@ def parse_time(text: str) -> datetime:
 
 
 def parse_nanoseconds(text: str) -> int:
-    """Keeps nine digits of the fraction, where a datetime has six. Raises ValueError."""
+    """Parse a time to Unix nanoseconds, which a datetime would cut to microseconds. Raises ValueError."""
     if (parts := _PARTS.fullmatch(text)) is None:
         raise ValueError(f"{text!r} is not an RFC 3339 time")
     return int(parse_time(parts[1] + parts[3]).timestamp()) * 10**9 + int((parts[2] or "")[:9].ljust(9, "0"))
