@@ -169,7 +169,7 @@ struct TrackerState {
     entries: HashMap<String, Entry, FixedState>,
     /// The awaited keys that have not reached `until` yet, with the minimum revision that counts.
     wanted: HashMap<String, u64, FixedState>,
-    /// The awaited state; None until the first call of `missing`.
+    /// The awaited state; None until the first call of `count_missing`.
     until: Option<TargetState>,
     starts: Vec<PodStartup>,
     round: u32,
@@ -274,7 +274,7 @@ impl Tracker {
         self.known.lock().synced
     }
 
-    /// Sets the objects that `missing` counts, each as NAMESPACE/NAME with the minimum revision that counts.
+    /// Sets the objects that `count_missing` counts, each as NAMESPACE/NAME with the minimum revision that counts.
     pub fn set_awaited(&self, keys: Vec<(String, u64)>) {
         self.known.lock().set_awaited(keys);
     }

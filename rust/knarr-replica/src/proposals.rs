@@ -144,7 +144,7 @@ impl<R> Proposals<R> {
         self.leader = leader;
         self.progressed_at = now;
         let mut waiting = std::mem::take(&mut self.waiting);
-        // `push` reads the queue's length, so the queue is put back before anything is proposed.
+        // `push_to_batch` reads the queue's length, so the queue is put back before anything is proposed.
         let first = self.sequence + 1 - waiting.len() as u64;
         let commands: Vec<(u64, Vec<u8>)> = waiting
             .iter_mut()

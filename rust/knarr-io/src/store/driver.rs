@@ -115,7 +115,7 @@ pub(crate) struct Shared {
     pub lessor: Mutex<Lessor>,
     pub counters: Counters,
     pub bounds: Mutex<Bounds>,
-    /// A [`Task::ShrinkHistory`] is waiting or running.
+    /// A [`MaintenanceTask::ShrinkHistory`] is waiting or running.
     pub history_full: AtomicBool,
     pub stop: AtomicBool,
     pub open: AtomicBool,

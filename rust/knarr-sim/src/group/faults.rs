@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Asks a member to add another one; `follow_members` creates its host.
+    /// Asks a member to add another one; `sync_hosts_with_membership` creates its host.
     fn add_member(&mut self, asked: MemberId) {
         if self.members.members.len() < *VOTERS.end() {
             let id = MemberId(self.members.last.0 + 1);
