@@ -78,7 +78,7 @@ fn type_mismatch(path: &str, what: &str, value: &Value) -> Option<String> {
     Some(format!("{path} must be {what}, not {found}{hint}"))
 }
 
-/// The known word that differs in at most a third of its letters.
+/// The closest known word, if it differs in at most a third of the letters.
 fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     let word = word.to_lowercase();
     let near = known.map(|each| (distance(&word, &each.to_lowercase()), each)).min()?;

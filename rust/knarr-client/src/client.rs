@@ -69,14 +69,14 @@ struct Inner {
     warnings: Mutex<Vec<String>>,
 }
 
-/// A response that is being read, and its place on the connection, which is released at the end.
+/// Holds a connection or HTTP/2 stream slot while its response is read.
 enum ConnectionGuard {
     Many(#[allow(dead_code, reason = "held for its drop")] StreamSlot),
     One(http1::SendRequest<Body>, usize),
 }
 
 impl Client {
-    /// Connects at the first use. Errors: the configuration is invalid.
+    /// Creates a client that connects on first use. Errors: the configuration is invalid.
     pub fn new(config: &Config) -> Result<Self, Error> {
         let servers = config.servers.iter().map(|url| Server::parse(url)).collect::<Result<Vec<_>, _>>()?;
         if servers.is_empty() {
@@ -110,7 +110,7 @@ impl Client {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
     }
 
-    /// Whether it uses another server than its first.
+    /// Whether the client uses a server other than its first.
     pub fn has_failed_over(&self) -> bool {
         self.inner.pool.has_failed_over()
     }
@@ -142,7 +142,7 @@ impl Client {
         self.inner.credentials.set_token(token)
     }
 
-    /// Counts the connections that are opened.
+    /// Subscribes to the number of connections opened so far.
     pub(crate) fn opened(&self) -> watch::Receiver<u64> {
         self.inner.pool.opened.subscribe()
     }
@@ -334,7 +334,7 @@ impl Client {
     }
 }
 
-/// The order in which the client with this number tries the servers. There is at least one.
+/// The order in which the client with this number tries the servers. `servers` must not be empty.
 fn order_servers<T>(number: usize, mut servers: Vec<T>) -> Vec<T> {
     let count = servers.len();
     servers.rotate_left(number % count);

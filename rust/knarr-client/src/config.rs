@@ -10,7 +10,7 @@ use crate::Error;
 pub struct Config {
     /// Base URLs, tried in turn.
     pub servers: Vec<String>,
-    /// Empty: the system's.
+    /// The trusted CAs. If empty, the system's CAs are used.
     pub ca: Vec<u8>,
     /// The file that `ca` came from, which is read again for each connection; empty: none.
     pub ca_file: String,
@@ -34,7 +34,7 @@ pub enum Login {
     #[default]
     None,
     Token(String),
-    /// A file that is read again when it changes.
+    /// The path of a token file, which is reread periodically.
     File(String),
     /// `user:password`
     Basic(String),
@@ -56,7 +56,7 @@ pub struct Exec {
     pub info: String,
     /// What the user can do if the command is missing.
     pub install_hint: String,
-    /// Whether it may read the user's standard input.
+    /// Whether the plugin may read the user's standard input.
     pub interactive: bool,
 }
 

@@ -24,7 +24,7 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 #[derive(Clone, Default)]
 struct CachedHeader {
     header: Option<HeaderValue>,
-    /// When it must be read again; None: never.
+    /// When the credentials must be reloaded; None for never.
     due: Option<Instant>,
 }
 

@@ -23,10 +23,10 @@ use crate::error::describe_with_causes;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Connections that are opened at the same time. If thousands of hollow nodes shook hands at once, each would get so
-/// little of the process's time that all missed their timeout, again and again.
+/// Maximum number of concurrent dials. If thousands of hollow nodes did their handshakes at once, each would get so
+/// little CPU time that all would keep timing out.
 pub const DIALS_MAX: usize = 256;
-/// Waiting for a server that sends nothing needs no CPU time, and must not delay the dials to other servers.
+/// A TCP connect releases its dial permit after this long: it needs no CPU, and must not delay other dials.
 const PERMIT_WHILE_SILENT: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -66,7 +66,7 @@ pub struct Proxy {
     socks: bool,
     host: String,
     port: u16,
-    /// The value of the whole header; empty if there is no password.
+    /// The Proxy-Authorization header; empty without credentials.
     authorization: String,
 }
 
@@ -227,7 +227,7 @@ fn proxy_error(why: impl Into<String>) -> std::io::Error {
     std::io::Error::other(why.into())
 }
 
-/// `CONNECT`, as in RFC 9110.
+/// Opens a tunnel through an HTTP proxy with `CONNECT` (RFC 9110).
 async fn tunnel(stream: &mut TcpStream, server: &Server, proxy: &Proxy) -> std::io::Result<()> {
     let to = if server.host.contains(':') {
         format!("[{}]:{}", server.host, server.port)

@@ -57,7 +57,7 @@ pub trait Receiver: Send + Sync {
     fn page(&self, body: &[u8]) -> Result<Page, knarr_view::Error>;
     /// The list is complete. revision: that of the list.
     fn finish(&self, revision: &str);
-    /// A watch begins: the rest of the last one is discarded.
+    /// Called when a watch begins. Discards incomplete data of the previous watch.
     fn reset(&self);
     /// Bytes of a watch, split anywhere. Returns the newest revision, or 0.
     fn chunk(&self, body: &[u8]) -> Result<u64, knarr_view::Error>;
@@ -95,7 +95,7 @@ pub trait Observer: Send + Sync {
     fn failed(&self, why: &str);
 }
 
-/// Why one round ended.
+/// Why a list or watch was interrupted.
 enum Interruption {
     Expired,
     /// No server accepted a connection.
@@ -155,7 +155,7 @@ struct State {
 }
 
 impl Client {
-    /// Keeps what is behind `feed` up to date, until dropped.
+    /// Keeps `feed` up to date with lists and watches, until the future is dropped.
     pub fn follow(&self, follow: Follow, feed: Arc<dyn Receiver>, observer: Arc<dyn Observer>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             let mut state = State { revision: String::new(), listed: false, backoff: BACKOFF_FIRST, short: 0 };
@@ -170,7 +170,7 @@ impl Client {
                     }
                     Err(Interruption::Unreachable(why)) => {
                         observer.failed(&why);
-                        // Others of this client may find the server first.
+                        // End the back-off early if another request of this client reaches a server.
                         tokio::select! {
                             () = pause(&mut state, None) => {}
                             _ = opened.changed() => {}

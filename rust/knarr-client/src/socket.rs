@@ -48,7 +48,7 @@ impl Socket {
         let lost = |error: &hyper::Error| {
             Error::Broken(format!("GET {path}: the connection was lost ({})", describe_with_causes(error)))
         };
-        // The key only has to prevent that a cache responds instead of the server, so it need not be secret.
+        // The key only keeps caches from answering in the server's place, so it need not be secret.
         let random = u128::from(RandomState::new().hash_one(1)) << 64 | u128::from(RandomState::new().hash_one(2));
         let request = request
             .header(CONNECTION, "Upgrade")

@@ -16,7 +16,7 @@ use crate::{Config, Error};
 
 fn provider() -> Arc<CryptoProvider> {
     let mut provider = rustls::crypto::ring::default_provider();
-    // First, as in Go: a handshake computes many hashes, and processors have instructions for SHA-256, not for SHA-384.
+    // Prefer this suite, like Go: a handshake computes many hashes, and CPUs accelerate SHA-256 but not SHA-384.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)
 }
@@ -50,7 +50,7 @@ impl ClientCertificate {
     }
 }
 
-/// Check this here, where the message can help: a server would only say "unauthorized".
+/// Rejects a certificate outside its validity period with a clear message. A server would only say "unauthorized".
 fn refuse_expired(leaf: &CertificateDer<'_>) -> Result<(), Error> {
     let Ok((_, parsed)) = x509_parser::parse_x509_certificate(leaf) else { return Ok(()) };
     let validity = parsed.validity();
@@ -94,7 +94,7 @@ fn verifier(config: &Config) -> Result<ServerVerifier, Error> {
     Ok(if config.ca_file.is_empty() { verifier } else { verifier.with_ca_file(config.ca_file.clone().into()) })
 }
 
-/// The settings for HTTP (h2 preferred), and those for connections that are upgraded, which HTTP/2 cannot.
+/// Returns two TLS configurations: one that prefers HTTP/2, and one with only HTTP/1.1 for upgrades.
 pub fn configs(
     config: &Config,
     shown: Arc<ClientCertificate>,
@@ -105,7 +105,7 @@ pub fn configs(
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier(config)?));
     let mut plain = builder.with_client_cert_resolver(shown);
     if matches!(config.login, Login::Certificate { .. } | Login::Exec(_)) {
-        // A resumed session would keep the certificate that it began with.
+        // Disable resumption: a resumed session would keep the old certificate after a renewal.
         plain.resumption = Resumption::disabled();
     }
     let mut multiplexed = plain.clone();

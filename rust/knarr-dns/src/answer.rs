@@ -7,7 +7,7 @@ use hickory_proto::rr::{DNSClass, RecordType};
 use crate::index::Index;
 use crate::zone::{Zone, unresolved_alias};
 
-/// What a client without EDNS takes in a datagram (RFC 1035, 2.3.4).
+/// The largest datagram that a client without EDNS accepts (RFC 1035, 2.3.4).
 const UDP_BYTES: u16 = 512;
 /// The largest datagram that is sent, whatever a client offers (RFC 6891, 6.2.5).
 const UDP_BYTES_MAX: u16 = 4096;
@@ -25,8 +25,8 @@ pub enum Transport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Reply(Vec<u8>),
-    /// An alias for an external name: ask an upstream server `question` and respond with [`joined`], or with `reply`
-    /// alone if it does not respond.
+    /// An alias for an external name: send `question` upstream and respond with [`join_upstream`], or with `reply`
+    /// alone if no server responds.
     Chase {
         reply: Vec<u8>,
         question: Vec<u8>,
@@ -91,8 +91,8 @@ pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, spi
     }
 }
 
-/// `reply`, an alias, combined with an upstream server's response for the alias's target; only `reply` if that response
-/// is not usable. If records are missing or do not fit, the result is marked as truncated, and the client uses TCP.
+/// Appends the upstream answers for an alias's target to `reply`, unless `upstream` is unusable. If records are missing
+/// or do not fit, the result is marked as truncated, and the client uses TCP.
 pub fn join_upstream(reply: &[u8], upstream: &[u8], bytes_max: u16) -> Vec<u8> {
     let (Ok(mut whole), Ok(more)) = (Message::from_vec(reply), Message::from_vec(upstream)) else {
         return reply.to_vec();
@@ -164,11 +164,11 @@ fn bytes_max(request: &Message, transport: Transport) -> u16 {
     }
 }
 
-/// A response that is too long loses its additional records. If that is not enough, it is marked as truncated and keeps
-/// the answers that fit, because some clients never retry over TCP.
+/// Encodes a response within `bytes_max`, dropping additional records first. If it is still too long, it is marked as
+/// truncated but keeps the answers that fit, because some clients never retry over TCP.
 fn encode(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
     let bytes_max = usize::from(bytes_max);
-    // At 64 KiB, the encoder itself drops records. It then sets the flag in the third byte.
+    // At 64 KiB, the encoder itself drops records and sets the truncation flag in the third byte.
     let is_whole = |reply: &Message, bytes: &[u8]| reply.metadata.truncation || bytes[2] & 2 == 0;
     let fitting =
         |reply: &Message| reply.to_vec().ok().filter(|bytes| bytes.len() <= bytes_max && is_whole(reply, bytes));

@@ -21,7 +21,7 @@ pub struct Port {
 pub struct Endpoint {
     pub address: IpAddr,
     pub hostname: String,
-    /// Shared, because the endpoints of a Service mostly have the same.
+    /// Shared, because most endpoints of a Service have the same ports.
     pub ports: Arc<[Port]>,
 }
 
@@ -104,8 +104,8 @@ impl Index {
         self.namespaces.contains_key(namespace) || self.services.contains_key(namespace)
     }
 
-    /// The names of an address, up to the namespace: that of the Service that owns it, or else one for each endpoint,
-    /// up to `count_max`.
+    /// The names of an address, without `.svc.ZONE`: the name of the Service that owns it, or else the names of up to
+    /// `count_max` endpoints.
     pub fn names_of(&self, address: IpAddr, count_max: usize) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         for (_, owner) in self.reverse.range((address, Arc::default())..).take_while(|(each, _)| *each == address) {

@@ -25,7 +25,7 @@ use crate::index::{Endpoint, Index, Port, Service};
 const TTL: u32 = 5;
 /// The longest chain of aliases that is followed.
 const ALIASES_MAX: usize = 11;
-/// Pairs of an endpoint and a port that one query visits. A response has room for less than a tenth of them.
+/// Maximum number of endpoint and port pairs that a query visits. Less than a tenth of that fits into a response.
 const TARGETS_MAX: usize = 65_536;
 const SPECIFICATION: &str = "1.1.0";
 /// The namespace and name of the Service at which this server answers.
@@ -51,7 +51,7 @@ pub(crate) struct Zone<'a> {
     pub domain: &'a str,
     /// Rotates the records of a name.
     pub rotation: u32,
-    /// A limit above what fits into a response, so that a large Service costs no more than that.
+    /// Caps the records built for a large Service, at slightly more than fit into a response.
     pub records_max: usize,
 }
 
@@ -163,7 +163,7 @@ impl Zone<'_> {
         Some(found)
     }
 
-    /// What `rest`.SERVICE leads to: the Service itself, an endpoint, or a port. Only SRV gets all ports of each.
+    /// Resolves `rest`.SERVICE to the Service itself, an endpoint, or a port. Only SRV queries get every port.
     fn targets<'s>(
         &self,
         service: &'s Service,
@@ -199,7 +199,7 @@ impl Zone<'_> {
         let is_asked = move |each: &&Port| {
             (port.is_empty() || port == each.name) && (protocol.is_empty() || protocol == each.protocol)
         };
-        // The endpoints of a slice share their ports, so these are searched once.
+        // Cache the last port search, because the endpoints of a slice share their port list.
         let mut last: (&[Port], Rc<[Option<u16>]>) = (&[], Rc::default());
         let mut numbers = move |ports: &'s [Port]| {
             if ports.is_empty() {
@@ -220,7 +220,7 @@ impl Zone<'_> {
     }
 }
 
-/// The record of an ExternalName. An IP address is no name, so such a Service has none.
+/// The CNAME record of an ExternalName Service. None if its target is an IP address.
 fn alias(name: &Name, kind: RecordType, target: &str) -> Option<Records> {
     if target.parse::<IpAddr>().is_ok() {
         return None;
@@ -238,7 +238,7 @@ pub(crate) fn unresolved_alias(answers: &[Record], kind: RecordType) -> Option<&
     }
 }
 
-/// Those of `data` that have the requested type.
+/// Builds answers from the items of `data` that have the requested type.
 fn records(name: &Name, kind: RecordType, data: impl IntoIterator<Item = RData>) -> Records {
     let requested = data.into_iter().filter(|each| kind == RecordType::ANY || each.record_type() == kind);
     Records {

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 /// The parameters of the API server and the kubelet that are lists.
 const REPEATABLE: [&str; 6] = ["command", "dryRun", "exclude", "port", "ports", "where"];
 
-/// A request's parameters. If one that is not a list is repeated, only its first value is kept, as in Kubernetes. So no
-/// two stages can act on different values.
+/// A request's parameters. A repeated parameter that is not a list keeps only its first value, as in Kubernetes, so
+/// that all stages act on the same value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query<'a> {
     raw: &'a str,
@@ -66,7 +66,7 @@ fn decode_form(text: &str) -> Cow<'_, str> {
     if text.contains('+') { Cow::Owned(decode(&text.replace('+', " ")).into_owned()) } else { decode(text) }
 }
 
-/// `%41` to `A`. Invalid UTF-8 becomes replacement characters, which no object's name contains.
+/// Percent-decodes text. Invalid UTF-8 becomes replacement characters, which no object's name contains.
 pub fn decode(text: &str) -> Cow<'_, str> {
     if !text.contains('%') {
         return Cow::Borrowed(text);

@@ -27,7 +27,7 @@ pub struct Group {
     pub id: String,
     /// How many recoveries and restores led to it.
     pub recoveries: u64,
-    /// Greater than that of every group that it succeeds; 0 for a cluster's first group.
+    /// Orders groups: a successor has a greater value than its predecessors. 0 for a cluster's first group.
     pub founded: u64,
 }
 
@@ -44,7 +44,7 @@ impl Group {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Readiness {
     pub ready: bool,
-    /// Its group, and its id as a member.
+    /// The master's group and member id.
     pub member: Option<(Group, u64)>,
 }
 
@@ -71,7 +71,7 @@ pub fn probe_all<'a>(
     })
 }
 
-/// A connection for these requests.
+/// A reusable connection for readiness probes.
 pub(crate) struct Probe {
     pub master: SocketAddr,
     sender: SendRequest<Empty<Bytes>>,
@@ -84,12 +84,12 @@ impl Probe {
         let tcp = TcpStream::connect(master).await.ok()?;
         let stream = TlsConnector::from(tls).connect(ServerName::from(master.ip()), tcp).await.ok()?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await.ok()?;
-        // It ends when the sender is dropped, or with an error that the next request reports.
+        // The task ends when the sender is dropped, or with an error that the next request reports.
         tokio::spawn(async move { drop(connection.await) });
         Some(Self { master, sender, factor: 1 })
     }
 
-    /// None: the connection broke.
+    /// Requests /readyz. Returns None if the connection broke.
     pub async fn check(&mut self) -> Option<Readiness> {
         let request = Request::get("/readyz").header(HOST, self.master.to_string()).body(Empty::new()).ok()?;
         self.sender.ready().await.ok()?;

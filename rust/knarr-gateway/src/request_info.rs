@@ -84,7 +84,7 @@ fn method_verb(method: &Method) -> &'static str {
 }
 
 impl<'a> RequestInfo<'a> {
-    /// Never fails: a path that is not a resource's is a non-resource path.
+    /// Parses a request. This never fails: any other path than a resource's counts as a non-resource path.
     pub fn parse(method: &Method, path: &'a str, query: &'a str) -> Self {
         let query = Query::parse(query);
         let Some(found) = resource_path(path) else {
@@ -129,8 +129,8 @@ impl<'a> RequestInfo<'a> {
         Attributes { verb: if self.alias.is_some() { "get" } else { self.verb }, target }
     }
 
-    /// The decoded segments of the path, for matching a route. A resource's are made from the fields that were
-    /// authorized. None: no route has such a path.
+    /// The decoded path segments, for matching a route. For a resource they are rebuilt from the authorized fields.
+    /// Returns None if the path is malformed.
     pub fn segments(&self) -> Option<Vec<Cow<'_, str>>> {
         let Some(found) = &self.resource else {
             return Some(self.path.trim_matches('/').split('/').map(decode).collect());

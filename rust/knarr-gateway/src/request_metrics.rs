@@ -14,7 +14,7 @@ impl Gateway {
         let code = response.status().as_u16();
         let nothing = ResourcePath::default();
         let found = info.resource.as_ref().unwrap_or(&nothing);
-        // Labels name only what the server serves, and unauthenticated clients choose none.
+        // Use only served resources as labels, and none for unauthenticated clients.
         let registry = self.machinery.registry();
         let kind = registry.find(&found.group, &found.version, &found.resource).filter(|_| code != 401);
         let known = kind.is_some_and(|kind| {

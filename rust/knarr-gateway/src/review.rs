@@ -66,7 +66,7 @@ impl Gateway {
     /// Reviews a stream to a pod, Service or node before it starts.
     pub(crate) async fn review_stream(&self, target: &Target<'_>) -> Result<Vec<String>, Status> {
         let at = target.info;
-        // Logs are read like an object.
+        // Reading logs is an ordinary read, which admission does not see.
         if at.subresource == "log" || !self.machinery.is_reviewed(&at.group, &at.resource) {
             return Ok(Vec::new());
         }

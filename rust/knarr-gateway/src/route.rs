@@ -18,7 +18,7 @@ pub enum Route {
     NotFound,
 }
 
-/// `verb` is the one that was authorized.
+/// Chooses the route of a request for a served kind. `verb` is the authorized verb.
 pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb: &str) -> Route {
     let named = !found.name.is_empty();
     let all_namespaces = kind.namespaced && found.namespace.is_empty();
@@ -37,7 +37,7 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
         return subresource(kind, found, method);
     }
     match method.as_str() {
-        // A cold route would respond with a list, which was not authorized.
+        // Exclude `?watch=true`: a cold route would respond with a list, which was not authorized.
         _ if kind.virtual_kind && (verb != "watch" || found.watch_prefix) => Route::Cold,
         _ if kind.custom.is_some() && all_namespaces && !matches!(verb, "list" | "watch") => Route::NotFound,
         _ if kind.virtual_kind || !kind.verbs.iter().any(|served| served == verb) => Route::WrongMethod,
@@ -66,7 +66,7 @@ fn subresource(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method) -
     if methods.contains(&method.as_str()) { Route::Node } else { Route::WrongMethod }
 }
 
-/// Whether it is a stream from a kubelet or a pod. These have no time limit, and flow control does not count them.
+/// Whether the request is proxied to a kubelet or a pod. Such requests have no time limit and bypass flow control.
 pub fn is_proxied(found: &ResourcePath<'_>) -> bool {
     let proxied = match found.resource.as_ref() {
         "pods" => matches!(found.subresource.as_ref(), "log" | "exec" | "attach" | "portforward" | "proxy"),

@@ -125,8 +125,8 @@ impl Gateway {
         info
     }
 
-    /// Authorization uses this member's own state. A refusal counts only if that state is current, because another
-    /// member may have granted the role, or created the token's account, a moment ago.
+    /// Runs `decide`, and repeats a refusal's check if this member's state was stale: another member may have just
+    /// granted the role or created the token's account.
     pub(crate) async fn recheck_if_stale<T>(&self, decide: impl Fn() -> Result<T, Status>) -> Result<T, Status> {
         let seen = self.machinery.revision();
         let decided = decide();
@@ -141,7 +141,7 @@ impl Gateway {
         }
     }
 
-    /// The client's limits, impersonation and authorization. Returns the effective user and client, or the refusal.
+    /// Applies the client's limits, impersonation and authorization. Returns the effective user and client.
     async fn check_access(
         &self,
         peer: &Peer,
@@ -174,7 +174,7 @@ impl Gateway {
         Ok((user, client))
     }
 
-    /// Impersonation and authorization of a known user. open: the path is open to anybody.
+    /// Applies impersonation, then authorizes the request unless the path is `open` to anybody.
     fn authorize_sender(
         &self,
         sender: &Arc<User>,
@@ -255,7 +255,7 @@ impl Gateway {
             || info.path == leadership::PATH
             || info.resource.as_ref().is_some_and(route::is_proxied);
         let limit = match timeout::timeout(&call.info.query) {
-            // Only until the stream starts; it waits only for the store and the node.
+            // Streams have no limit. This call only starts them, and waits only for the store and the node.
             _ if long_running => Duration::MAX,
             // Zero, and values above the limit, mean the default.
             Ok(Some(asked)) if !asked.is_zero() => asked.min(self.request_timeout),
@@ -299,8 +299,8 @@ impl Gateway {
         Ok(answer)
     }
 
-    /// The result of `work` within `limit`. Without a leader, most work waits for one. After [`LEADERLESS_WAIT`], an
-    /// error is better than keeping the client waiting.
+    /// Runs `work`, and returns None after `limit`. Without a leader, most work blocks, so it then gives up after
+    /// [`LEADERLESS_WAIT`].
     async fn run_with_timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
         let mut work = std::pin::pin!(work);
         let mut left = limit;
@@ -323,17 +323,17 @@ impl Gateway {
         upgrade: Option<hyper::upgrade::OnUpgrade>,
     ) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
-            // A client that has just created a CRD looks for its kind in discovery.
+            // Wait for pending CRDs, because a client that has just created one expects its kind in discovery.
             self.definitions.wait_until_served().await;
         }
         let mut registry = self.machinery.registry();
         let mut backend = self.aggregator.backend(call.info);
-        // Custom kinds are in groups of their own.
+        // Only a group with a dot in its name can have custom kinds.
         let unknown = |found: &ResourcePath<'_>| {
             found.group.contains('.') && registry.find(&found.group, &found.version, &found.resource).is_none()
         };
         if backend.as_ref().map_or_else(|| call.info.resource.as_ref().is_some_and(unknown), |known| !known.available) {
-            // Another master may know better. Without a leader, this member's own state has to do.
+            // Catch up, since another master may already serve this API. Without a leader, use the local state.
             let _ = self.machinery.barrier().await;
             self.definitions.wait_until_served().await;
             (registry, backend) = (self.machinery.registry(), self.aggregator.backend(call.info));
@@ -395,7 +395,7 @@ impl Gateway {
             if path == leadership::PATH {
                 return self.serve_leadership(&call.info.query, &call.user).await;
             }
-            // A cold route adds what only its owner knows.
+            // A cold route for /metrics takes precedence, because it adds further metrics.
             if path == "/metrics" && self.cold.find("GET", call.info).is_err() {
                 return reply::metrics(self.metrics_text());
             }
@@ -421,7 +421,7 @@ impl Gateway {
         }
     }
 
-    /// Ready if the store serves. It is alive while it can read its own copy of the store.
+    /// Liveness requires that the local copy of the store is readable. Readiness requires that the store serves.
     fn store_is_healthy(&self, live: bool) -> bool {
         let store = self.machinery.store();
         if live { store.get(KeySpace::Cluster, b"/health", None).is_ok() } else { store.standing().serves }
@@ -452,7 +452,7 @@ impl Gateway {
             Some(account) if request.verb.mutates() => account.begin_write(bytes).await,
             _ => None,
         };
-        // A request that decodes nothing is never the slow one.
+        // Offload a slow user's requests, except those that decode nothing and so cannot be slow.
         let suspect = bytes > 0 && account(&call.client).is_some_and(Account::is_slow);
         let response = if suspect || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             self.offload.run(&call.user.name, self.machinery.call(request)).await
@@ -489,7 +489,7 @@ impl Gateway {
             name: found.name.as_ref().into(),
             subresource: found.subresource.as_ref().into(),
             user: call.user.clone(),
-            // Anybody may get cluster-info, and must not keep a seat by sending a body slowly.
+            // Ignore the body of a GET, or anybody could hold a seat by slowly sending one to cluster-info.
             body: if verb == Verb::Get { Bytes::new() } else { body.read(self.body_bytes_max).await? },
             content_type: header(headers, &CONTENT_TYPE).into(),
             accept,
@@ -525,8 +525,8 @@ impl Gateway {
         params: Vec<(String, String)>,
         body: Upload,
     ) -> Reply {
-        // A handler of a resource may read and refuse anything, so it needs current state. The other paths are about
-        // this server, and work without a leader.
+        // Wait for current state before a resource's handler, which may decide based on any object. Other paths concern
+        // only this server, and must work without a leader.
         let current = if call.info.resource.is_some() { self.machinery.barrier().await.map(drop) } else { Ok(()) };
         let body = match current {
             Ok(()) => body.read(self.body_bytes_max).await,

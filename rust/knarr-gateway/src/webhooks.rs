@@ -22,9 +22,9 @@ use crate::proxy::locate::{self, Address};
 
 /// Go's client keeps idle connections for 90 s, and its server keeps them indefinitely.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Unused connections that are kept in total.
+/// Maximum number of idle connections to all webhooks together.
 const IDLE_MAX: usize = 64;
-/// The largest response: the largest object, changed from its first to its last byte, in base64.
+/// Maximum response size: enough for a base64 patch that replaces all of the largest object.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type Sender = SendRequest<Full<Bytes>>;
@@ -47,7 +47,7 @@ struct Shared {
     idle: Mutex<Vec<Connection>>,
 }
 
-/// The caller of webhooks. It works on the runtime of the gateway, because requests may come from threads without one.
+/// Calls webhooks on the gateway's runtime, because requests may come from threads without a runtime.
 pub(crate) struct WebhookClient {
     shared: Arc<Shared>,
     runtime: Handle,
@@ -70,7 +70,7 @@ impl Webhooks for WebhookClient {
             match tokio::time::timeout(timeout, shared.exchange(&target, &url, body)).await {
                 Err(_) => Err(failed("context deadline exceeded".to_owned())),
                 Ok(Err(why)) => Err(failed(why)),
-                // The codes that client-go takes for success.
+                // client-go treats 200 to 206 as success.
                 Ok(Ok((code, answer))) if (200..=206).contains(&code.as_u16()) => Ok(answer),
                 Ok(Ok((code, answer))) => Err(refusal(code, &answer)),
             }
@@ -114,7 +114,7 @@ impl Shared {
             let request = request.header(CONTENT_TYPE, json).header(ACCEPT, json).body(Full::new(body.clone()));
             request.map_err(|error| error.to_string())
         };
-        // The webhook may close an unused connection at any time, even while it is used again.
+        // Try the next connection after an error: the webhook may close an idle connection just as it is reused.
         while let Some(mut sender) = self.take(target) {
             if sender.ready().await.is_ok()
                 && let Ok(response) = sender.send_request(request()?).await
@@ -144,7 +144,6 @@ impl Shared {
         Ok((code, body))
     }
 
-    /// An unused connection to a webhook.
     fn take(&self, target: &Target) -> Option<Sender> {
         let mut idle = self.idle.lock();
         idle.retain(|connection| connection.since.elapsed() < IDLE_TIMEOUT && !connection.sender.is_closed());

@@ -1,4 +1,4 @@
-//! The logs that wait for the collector. Namespaces take turns, and within each, its logs do.
+//! The logs that wait for the collector, served round-robin by namespace and then by log.
 
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::io;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::line::Source;
 
-/// After this long, the next namespace has its turn. It is about the time for one turn of a log that is behind.
+/// A namespace's time slice. It is about as long as one turn of a log that has a backlog.
 const SLICE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ impl Backlog {
         }
     }
 
-    /// Gives each namespace one slice. `turn` returns whether the log has more. An error costs only its log's turn.
+    /// Gives each namespace one time slice. `turn` returns whether the log has more. An error skips only that log.
     pub fn run_round(&mut self, mut turn: impl FnMut(&Path) -> io::Result<bool>) -> io::Result<()> {
         let mut result = Ok(());
         for queue in self.by_namespace.values_mut() {

@@ -19,9 +19,9 @@ use crate::line::{Line, Span, Stream};
 pub(crate) const MAGIC: &[u8; 4] = b"\xf7KLB";
 pub(crate) const HEADER_BYTES: usize = 102;
 pub(crate) const TRAILER_BYTES: usize = 4;
-/// Valid blocks are far smaller: they hold one chunk, and at most one long line for each stream.
+/// Upper bound for sizes in a header. Valid blocks are far smaller: one chunk, plus at most one long line per stream.
 const PART_BYTES_MAX: u32 = 16 << 20;
-/// A million lines a second take nine years to reach it. A higher number is damage, and would make sums overflow.
+/// Higher line numbers are corrupt and could overflow sums. A million lines a second take nine years to get here.
 pub(crate) const LINE_NUMBER_MAX: u64 = 1 << 48;
 const ZSTD_LEVEL: i32 = 1;
 const STDERR: u8 = 1;
@@ -209,7 +209,7 @@ impl Encoder {
     }
 }
 
-/// Its methods return None for a damaged block.
+/// Decompresses blocks. Its methods return None for a damaged block.
 #[derive(Default)]
 pub(crate) struct Decoder(Decompressor<'static>);
 

@@ -1,4 +1,4 @@
-//! Moves lines from the files of runtimes into segments, and removes old segments. Only this writes to the store.
+//! The store's only writer: it moves lines from the runtimes' files into segments, and removes old segments.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -20,11 +20,11 @@ use crate::segment::{LoadResult, Preamble, Segment, SegmentId};
 use crate::tail::{Phase, ReadMode, Tail};
 use crate::writer::Writer;
 
-/// A segment is at most this part of the store, so that retention removes little at a time.
+/// A segment's size limit is the store's divided by this, so that retention removes little at a time.
 const SEGMENTS_PER_STORE: u64 = 128;
 const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
-/// The lines of a segment span at most this part of the retention time.
+/// A segment's lines span at most the retention time divided by this.
 const SEGMENTS_PER_AGE: i64 = 8;
 const EIO: i32 = 5;
 
@@ -127,7 +127,7 @@ impl Collector {
         Ok(())
     }
 
-    /// An error means that the log is followed, but would not be found again after a crash.
+    /// Starts following a log. After an error it is still followed, but would not be found again after a crash.
     pub fn track(&mut self, path: &Path, format: Format, source: Source, phase: Phase) -> io::Result<()> {
         let source = Arc::new(Source { node: self.output.node.clone(), ..source.truncated() });
         let followed = self.followed.entry(path.to_owned()).or_insert_with(|| {
@@ -215,7 +215,7 @@ impl Collector {
         if excess.is_empty() { Ok(()) } else { self.remove(&excess, Reason::Retention) }
     }
 
-    /// Also removes the segments without lines that no log needs.
+    /// Removes expired segments, and empty segments that no followed log needs.
     pub fn remove_expired(&mut self) -> io::Result<()> {
         let cutoff = now().saturating_sub(self.output.max_age);
         let writers = self.followed.values().filter_map(|log| log.writer.as_ref());
@@ -236,7 +236,7 @@ impl Collector {
         let writers = self.followed.values_mut().filter_map(|log| log.writer.as_mut());
         let mut writers: HashMap<_, _> = writers.map(|writer| (writer.segment.id.log, writer)).collect();
         for segment in segments {
-            // The last segment has the cursor, without which the files would be collected again.
+            // Start a new segment before removing the last: without its cursor, the files would be collected again.
             if let Some(writer) = writers.get_mut(&segment.id.log).filter(|writer| writer.segment.id == segment.id) {
                 if let Err(error) = writer.roll(directory, writer.preamble.source.clone()) {
                     result = Err(error);
@@ -275,7 +275,7 @@ impl Output {
         let writer = match log.writer.take() {
             Some(writer) => writer,
             None => {
-                // The time keeps an id from being used again, after all segments with higher ones were removed.
+                // Base the id on the time, so that it is not reused after all segments with higher ids were removed.
                 self.last_log = (self.last_log + 1).max(now().unsigned_abs());
                 let (source, path, cursor) = (log.source.clone(), path.to_owned(), Cursor::default());
                 let preamble = Preamble { source, path, format: log.format, first_line: 0, cursor };

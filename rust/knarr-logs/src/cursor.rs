@@ -9,11 +9,11 @@ pub(crate) struct Position {
     pub offset: u64,
 }
 
-/// How far the lines are stored. One stream can be behind the other, at the beginning of a line that has not ended.
+/// How far stdout and stderr are stored. A stream with an unfinished line stays at the start of that line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub positions: [Position; 2],
-    /// The stream is in the rest of a line that was too long.
+    /// Whether each stream is skipping the rest of an overlong line.
     pub discarding: [bool; 2],
     /// The time of the last record.
     pub time: i64,

@@ -17,22 +17,22 @@ use crate::line::nanos;
 
 /// The length of the prefix that identifies a file. It includes the first record's time.
 const ID_BYTES: usize = 128;
-/// 16 KiB of text, with every byte escaped.
+/// The largest Docker record: 16 KiB of text with every byte escaped.
 const DOCKER_RECORD_BYTES_MAX: usize = 128 << 10;
 
 pub(crate) struct LogFile {
     pub file: File,
-    /// The checksum of its beginning, never 0. Unlike an inode, it survives a copy and is not used again.
+    /// The checksum of the file's first bytes, never 0. Unlike an inode, it survives a copy and is not reused.
     pub id: u32,
     pub len: u64,
     pub modified: i64,
-    /// The agent has renamed it, so the runtime may still write its last records there.
+    /// The agent has renamed the file, so the runtime may still write its last records to it.
     pub renamed_while_open: bool,
     inode: u64,
 }
 
 impl LogFile {
-    /// None if it is missing, or too short to have an id.
+    /// Returns None if the file is missing, or too short to have an id.
     pub fn open(path: &Path) -> io::Result<Option<LogFile>> {
         let Some(file) = if_found(File::open(path))? else { return Ok(None) };
         let mut head = [0; ID_BYTES];
@@ -51,8 +51,8 @@ impl LogFile {
     }
 }
 
-/// Docker writes the time last, so all of the first record counts. The parts of a long line can be equal and have the
-/// same time, so the inode counts too.
+/// Computes a Docker log file's id from its inode and whole first record, since Docker writes the time last. The inode
+/// is needed because the parts of a long line can have the same text and time.
 fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
     let mut record = Vec::new();
     for len in [4 << 10, DOCKER_RECORD_BYTES_MAX] {
@@ -125,7 +125,7 @@ pub(crate) fn read_at(file: &File, offset: u64, len: usize, buffer: &mut Vec<u8>
     Ok(())
 }
 
-/// Writes a file under another name and renames it, so that nobody sees a part of it.
+/// Writes a temporary file and renames it, so that readers never see a partial file.
 pub(crate) fn replace(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let temporary: PathBuf = path.with_extension("tmp");
     let result = File::create(&temporary).and_then(|mut file| write(&mut file));

@@ -9,7 +9,7 @@ use memchr::{memchr, memchr_iter, memmem, memrchr};
 use crate::grep::{Grep, LineMatch};
 use crate::line::{Source, Span};
 
-/// After at most this much text, a scan looks at the clock.
+/// A scan checks its deadline after at most this many bytes.
 const STEP_BYTES_MAX: usize = 64 << 10;
 const CONDITIONS_MAX: usize = 32;
 
@@ -22,20 +22,20 @@ pub struct Query {
     pub label_selector: String,
     /// `Kind/name` of any owner.
     pub workload: String,
-    /// knarr's own logs instead of those of containers.
+    /// Selects knarr's own logs instead of container logs.
     pub system: bool,
     pub component: String,
     /// A regular expression in Go's syntax.
     pub grep: String,
     /// `KEY=VALUE` or `KEY!=VALUE`, for the fields of a line in JSON.
     pub conditions: Vec<String>,
-    /// Inclusive.
+    /// The start of the time range, inclusive.
     pub since: Option<i64>,
-    /// Exclusive.
+    /// The end of the time range, exclusive.
     pub until: Option<i64>,
 }
 
-/// The default selects every line, also those of knarr.
+/// A compiled [`Query`]. The default selects every line, including knarr's own.
 #[derive(Clone, Debug, Default)]
 pub struct Filter {
     pub(crate) sources: Option<(Query, LabelSelector)>,
@@ -50,11 +50,11 @@ struct Condition {
     key: String,
     value: String,
     equal: bool,
-    /// What a line without escapes must contain.
+    /// A prefilter: text that a matching line must contain, unless the line has escapes.
     needle: Option<memmem::Finder<'static>>,
 }
 
-/// The index of a line in its block, and the place of its text.
+/// The index of a line in its block, and the byte range of its text.
 pub(crate) type Hit = (usize, Range<usize>);
 
 /// How far [`Filter::scan`] has come in a block.
@@ -64,15 +64,15 @@ pub(crate) struct Scan {
     /// The index and the offset of the next line.
     index: usize,
     start: usize,
-    /// The end of that line, once it is known.
+    /// The end offset of the next line, once it is known.
     end: Option<usize>,
     line: LineMatch,
-    /// The pattern has matched across lines. It could then read the same text again for each line.
+    /// Set after a match across lines. The scan then goes line by line, to avoid rereading the same text.
     has_crossed_lines: bool,
 }
 
 impl Filter {
-    /// The error is one line for the user.
+    /// Compiles a query. The error is a one-line message for the user.
     pub fn new(query: Query) -> Result<Filter, String> {
         let selector = LabelSelector::parse(&query.label_selector);
         let selector = selector.map_err(|error| format!("invalid label selector: {error}"))?;
@@ -196,7 +196,7 @@ impl Condition {
     }
 }
 
-/// A dot in the key is either part of a name, or leads into an object.
+/// Looks up a JSON field. A dot in the key is either part of a name or a path separator.
 fn field<'a>(object: &'a Value, key: &str) -> Option<&'a Value> {
     let mut fields = object.as_map()?.iter();
     object

@@ -15,7 +15,7 @@ use regex_automata::util::{start, syntax};
 
 /// The memory limit of a compiled pattern.
 const REGEX_BYTES_MAX: usize = 2 << 20;
-/// Bytes times states: about 30 ms at worst, and usually far below 1 ms.
+/// The budget of one step, in bytes times NFA states: about 30 ms at worst, and usually far below 1 ms.
 const STEP_COST: usize = 4 << 20;
 const NEVER_FAILS: &str = "the DFA has no bytes to quit at, and no limit for clearing its cache";
 
@@ -23,7 +23,7 @@ const NEVER_FAILS: &str = "the DFA has no bytes to quit at, and no limit for cle
 pub(crate) struct Grep {
     regex: Regex,
     dfa: DFA,
-    /// The most text for one step.
+    /// Maximum number of bytes matched in one step.
     pub step_bytes: usize,
     /// Whether the pattern can run over many lines at once with the same result.
     pub fits_blocks: bool,
@@ -33,7 +33,7 @@ pub(crate) struct Grep {
 #[derive(Default)]
 pub(crate) struct LineMatch {
     cache: Option<Box<Cache>>,
-    /// The offset in the line, and the state there.
+    /// The offset reached in the line, and the DFA state at that offset.
     reached: Option<(usize, LazyStateID)>,
 }
 
@@ -55,7 +55,7 @@ impl Grep {
         self.regex.find(lines).map(|found| found.range())
     }
 
-    /// Whether the line matches. None if that takes another step, with the same arguments.
+    /// Whether the line matches. None means undecided: call again with the same arguments.
     pub fn step(&self, line: &[u8], progress: &mut LineMatch) -> Option<bool> {
         if line.len() <= self.step_bytes {
             return Some(self.regex.is_match(line));
@@ -80,7 +80,7 @@ impl Grep {
 
 fn compile(pattern: &str) -> Option<(Regex, DFA)> {
     let parsed = syntax::parse_with(pattern, &syntax::Config::new().multi_line(true).utf8(false)).ok()?;
-    // Groups capture nothing, because each would take memory in each state.
+    // Disable capture groups, because each would take memory in every state.
     let (limit, captures) = (Some(REGEX_BYTES_MAX), WhichCaptures::Implicit);
     let config = Regex::config().utf8_empty(false).nfa_size_limit(limit).which_captures(captures);
     let regex = Regex::builder().configure(config).build_from_hir(&parsed).ok()?;

@@ -10,7 +10,7 @@ const LABELS_BYTES_MAX: usize = 64 << 10;
 /// Four quotes, a colon and a comma.
 const JSON_BYTES_PER_LABEL: usize = 6;
 
-/// Sorted by key. A clone is cheap.
+/// A pod's labels, sorted by key. Cloning is cheap.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Labels(Arc<LabelData>);
 
@@ -89,7 +89,7 @@ impl<'de> Deserialize<'de> for Labels {
     }
 }
 
-/// Gives equal labels that were read from different files the same memory.
+/// Deduplicates equal label sets that were read from different files.
 #[derive(Default)]
 pub(crate) struct Interner {
     known: HashSet<Labels>,

@@ -10,9 +10,9 @@ use crate::labels::Labels;
 /// A longer line is cut here. This bounds the memory for joining partial lines, and the size of a block.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
-/// The length limit of an image's or owner's name. The API accepts longer ones, but they cannot exist.
+/// The length limit of an image's or owner's name. The API accepts longer names, but no such image or owner exists.
 const NAME_BYTES_MAX: usize = 1024;
-/// A summary keeps image, owners and labels if they have at most this much together.
+/// A source's summary keeps image, owners and labels only if they total at most this many bytes.
 const DETAILS_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Line<'a> {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Source {
-    /// The store sets it, so old lines follow a node that is renamed.
+    /// Not stored: the store fills it in, so that old lines show the new name of a renamed node.
     #[serde(skip)]
     pub node: String,
     pub namespace: String,
@@ -54,12 +54,12 @@ pub struct Source {
     pub container: String,
     pub attempt: u32,
     pub image: String,
-    /// `Kind/name` of the pod's controller, then of that one's controller.
+    /// The pod's chain of controllers as `Kind/name`, nearest first.
     pub owners: Vec<String>,
     pub labels: Labels,
-    /// The process of knarr; empty for a container.
+    /// The name of the knarr process; empty for a container.
     pub component: String,
-    /// Image, owners and labels are only in the segment's file. The source of a line always has them.
+    /// Set in a summary that omits image, owners and labels, which are then only on disk. Never set for a line.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_details: bool,
 }
@@ -89,7 +89,7 @@ impl Source {
         Arc::new(Source { image, owners, labels, lacks_details: true, ..Source::clone(self) })
     }
 
-    /// Its name in messages.
+    /// The source's name in messages.
     pub(crate) fn name(&self) -> String {
         match self.component.as_str() {
             "" => format!("{}/{}/{}", self.namespace, self.pod, self.container),

@@ -1,4 +1,4 @@
-//! The record of lines that the store does not have, in `losses.json`. Searches report those that concern them.
+//! Records lost lines in `losses.json`. A search reports the losses that affect its result.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,14 +12,14 @@ use crate::files::replace;
 use crate::line::{Source, Span};
 
 const FILE: &str = "losses.json";
-/// Beyond this, the oldest loss of the namespace that has most remains only in the totals.
+/// Maximum number of detailed losses. Beyond it, the namespace with the most has its oldest kept only in the totals.
 const LOSSES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Reason {
     /// Older than the retention. Only counted.
     Expired,
-    /// Longer than a line may be. Only counted; the line has a mark.
+    /// Cut at the length limit. Only counted, because the line itself is marked.
     Truncated,
     /// Removed to stay within the size limit.
     Retention,
@@ -75,7 +75,7 @@ impl Loss {
     }
 }
 
-/// Earlier releases saved whole sources.
+/// Reduces a saved source to its summary, because earlier releases saved whole sources.
 fn summary<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Arc<Source>>, D::Error> {
     Ok(Option::<Arc<Source>>::deserialize(deserializer)?.as_ref().map(Source::summary))
 }
@@ -90,7 +90,7 @@ pub(crate) struct Losses {
 }
 
 impl Losses {
-    /// A file that cannot be read is no reason to stop collecting.
+    /// Loads the saved losses. An unreadable file counts as empty, so that collection continues.
     pub fn load(directory: &Path) -> Losses {
         let file = File::open(directory.join(FILE)).ok();
         file.and_then(|file| serde_json::from_reader(BufReader::new(file)).ok()).unwrap_or_default()
@@ -118,7 +118,7 @@ impl Losses {
         self.recent.push(loss);
         if self.recent.len() > LOSSES_MAX {
             let mut counts = BTreeMap::<&str, usize>::new();
-            // Of equal counts the last one wins, which is the older loss.
+            // On a tie `max_by_key` takes the last item, which here is the older loss.
             let oldest = self.recent.iter().enumerate().rev().max_by_key(|(_, loss)| {
                 let count = counts.entry(loss.namespace()).or_default();
                 *count += 1;

@@ -18,11 +18,11 @@ use crate::losses::{Notice, Reason};
 use crate::segment::{Blocks, Segment};
 use crate::store::Store;
 
-/// After this long, a search begins no other step, so that searches take turns.
+/// A search yields after this long, so that concurrent searches take turns.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_millis(30);
 /// The time limit for reading a receiver's batch, which is usually full long before.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
-/// The logs of a round share this much for their next lines. A block with more than its share is scanned again.
+/// The memory that a round's logs share for buffered lines. A block that exceeds its log's share is rescanned later.
 const HELD_BYTES_MAX: usize = 8 << 20;
 const SHARE_BYTES_MIN: usize = 8 << 10;
 
@@ -30,7 +30,7 @@ pub trait Sink {
     /// Receives a line with its number in its log.
     fn line(&mut self, source: &Arc<Source>, number: u64, line: Line<'_>);
     fn notice(&mut self, notice: Notice);
-    /// It takes no more lines in this call.
+    /// Whether the sink accepts no more lines in the current read.
     fn is_full(&self) -> bool;
 }
 
@@ -49,7 +49,7 @@ pub struct Reader {
     store: Arc<Store>,
     pub(crate) filter: Filter,
     positions: Positions,
-    /// For each log, the offset at which the last round has left its segment.
+    /// For each log, the segment offset at which the last round stopped.
     offsets: BTreeMap<u64, u64>,
     /// Whether a log that does not begin with line 0 is reported.
     expects_all: bool,
@@ -83,9 +83,9 @@ struct OpenSegment {
     /// The source, including its details.
     source: Arc<Source>,
     next_block: Option<(u64, Header)>,
-    /// If that block has been scanned before, the time of its first line that did not fit.
+    /// If `next_block` was scanned before, the time of its first line that did not fit into the buffer.
     next_time: Option<i64>,
-    /// The next lines, and the number and place of each.
+    /// The buffered lines. `held` has the number and position of each.
     batch: Batch,
     held: VecDeque<(u64, Hit)>,
 }
@@ -95,7 +95,7 @@ struct OpenSegment {
 pub(crate) struct Scanner {
     decoder: Decoder,
     payload: Vec<u8>,
-    /// The last block.
+    /// The lines of the most recently scanned block.
     pub batch: Batch,
     paused: Option<Scan>,
 }
@@ -157,12 +157,12 @@ impl Reader {
         self.positions.clone()
     }
 
-    /// Gives lines to the sink until it is full or some work is done. Never waits for new lines.
+    /// Passes lines to the sink until it is full, the round ends or time is up. Never waits for new lines.
     pub fn read(&mut self, sink: &mut dyn Sink) -> Progress {
         self.read_until(Instant::now() + BATCH_TIME_MAX, sink)
     }
 
-    /// Takes at least one step, even if the deadline has passed.
+    /// Like `read`, with a deadline. Takes at least one step, even if the deadline has passed.
     pub(crate) fn read_until(&mut self, deadline: Instant, sink: &mut dyn Sink) -> Progress {
         let mut round = self.round.take().unwrap_or_else(|| self.plan(sink));
         let mut is_late = false;
@@ -175,7 +175,7 @@ impl Reader {
             if let Some(number) = part.open.as_mut().and_then(|open| open.emit_line(sink)) {
                 self.positions.0.insert(part.log, number + 1);
             } else {
-                // A part whose scan pauses keeps its time, so it is the next one again.
+                // A paused scan keeps its time in the heap, so it is resumed next.
                 let share = (HELD_BYTES_MAX / (round.open + 1)).max(SHARE_BYTES_MIN);
                 match part.open {
                     None => part.open_segment(&self.store, &self.filter, sink),
@@ -200,7 +200,7 @@ impl Reader {
         Progress::More
     }
 
-    /// Leaves the other lines of a namespace to the next round.
+    /// Defers a namespace's remaining lines to the next round.
     pub(crate) fn postpone(&mut self, namespace: &str) {
         let Some(Round { parts, earliest, open }) = &mut self.round else { return };
         self.scanner.paused = None;
@@ -236,7 +236,7 @@ impl Reader {
                 if segment.end_line > part.end_line {
                     if known.is_some() && segment.first_line > part.end_line {
                         if !part.segments.is_empty() {
-                            // The round that begins at the gap reports it. This one may end before.
+                            // Stop before the gap, which this round may never reach. The next round reports it.
                             continue;
                         }
                         gaps.push(loss_notice(segment, Reason::Retention, segment.first_line - part.end_line));
@@ -265,7 +265,7 @@ impl Reader {
 }
 
 impl OpenSegment {
-    /// Gives the first line that it holds to the sink, and returns its number.
+    /// Passes the first buffered line to the sink, and returns its number.
     fn emit_line(&mut self, sink: &mut dyn Sink) -> Option<u64> {
         let (number, (index, text)) = self.held.pop_front()?;
         sink.line(&self.source, number, self.batch.line(index, text));
@@ -275,8 +275,8 @@ impl OpenSegment {
         Some(number)
     }
 
-    /// Copies the first hits of a block, up to `share` bytes. A longer line is copied only when it is the next of all
-    /// logs. Returns the number of the first line that did not fit.
+    /// Buffers the first hits of a block, up to `share` bytes. A line that exceeds the share is buffered only when it
+    /// is next in the merged order. Returns the number of the first line that did not fit.
     fn hold(&mut self, header: &Header, scanned: &Batch, hits: Vec<Hit>, share: usize) -> Option<u64> {
         let reached = self.next_time.take().unwrap_or(header.span.min);
         for (index, text) in hits {
@@ -329,7 +329,7 @@ impl LogReader {
         let Some(open) = &mut self.open else { return };
         let Some(block @ (_, header)) = open.next_block else { return };
         let segment = &self.segments[0];
-        // Compaction can have merged the block with lines that were read before, or that came after the round began.
+        // Restrict the range: compaction may have merged in lines that were already read or are newer than the round.
         let lines = self.next_line..header.end_line().min(segment.end_line);
         let mut hits = match scanner.scan(&open.blocks, &block, filter, deadline) {
             ScanResult::Hits(hits) => hits,
@@ -344,7 +344,7 @@ impl LogReader {
         (self.next_line, open.next_block) = (rest.unwrap_or(lines.end), rest.and(Some(block)));
     }
 
-    /// The time of the next hit, or a time before it. None at the end of the part.
+    /// A lower bound for the time of the next hit. None if the log has no more lines in this round.
     fn next_time(&mut self, filter: &Filter, sink: &mut dyn Sink) -> Option<i64> {
         if let Some(open) = &mut self.open {
             if let Some((_, (index, _))) = open.held.front() {

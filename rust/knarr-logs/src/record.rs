@@ -38,7 +38,7 @@ struct DockerRecord<'a> {
 /// The length of `2026-11-23T20:15:00`.
 const SECOND_BYTES: usize = 19;
 
-/// Remembers the last second, so that only the fraction is parsed for most records.
+/// Parses records. It caches the last timestamp's seconds, so most records need only their fraction parsed.
 #[derive(Default)]
 pub(crate) struct Parser {
     second_and_zone: Vec<u8>,
@@ -46,7 +46,7 @@ pub(crate) struct Parser {
 }
 
 impl Parser {
-    /// None if the bytes are in neither format.
+    /// Parses a CRI or Docker record. Returns None if it is in neither format.
     pub fn parse_container<'a>(&mut self, bytes: &'a [u8]) -> Option<Record<'a>> {
         if bytes.first() == Some(&b'{') {
             return self.docker(bytes);

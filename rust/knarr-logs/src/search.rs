@@ -25,7 +25,7 @@ use crate::tail::ReadMode;
 pub const TAIL_LINES_MAX: u64 = 1_000_000;
 /// One call of `read` stops adding lines at this size.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Turns that a search gives the collector first. A log that is further behind is searched as far as it is stored.
+/// Maximum collector turns per log before a search. A log that is further behind is searched as far as it is stored.
 const CATCH_UP_TURNS: usize = 4;
 
 pub struct Search {
@@ -58,18 +58,18 @@ enum Stage {
 }
 
 impl Search {
-    /// `tail`: only the last lines, at most [`TAIL_LINES_MAX`]. `limit`: at most so many lines. With `follow`, new
-    /// lines come after the stored ones.
+    /// `tail` selects only the last lines, at most [`TAIL_LINES_MAX`]. `limit` caps the number of lines returned. With
+    /// `follow`, new lines come after the stored lines.
     pub fn new(store: Arc<Store>, mut filter: Filter, tail: Option<u64>, limit: Option<u64>, follow: bool) -> Search {
-        // A segment stays until its newest line has expired.
+        // Hide expired lines, which stay on disk until the newest line of their segment expires.
         filter.since = filter.since.max(Some(now().saturating_sub(store.max_age)));
         let output = Output { node: store.node.clone(), left: limit.unwrap_or(u64::MAX), ..Output::default() };
         let tail = tail.map(|lines| lines.min(TAIL_LINES_MAX) as usize);
         Search { reader: Reader::new(store.clone(), filter), store, stage: Stage::New, tail, follow, output }
     }
 
-    /// The next records, after a short piece of work; they may be none. Returns None after the end record. The flag
-    /// says that the search follows, and has nothing more for now.
+    /// Searches for a short time and returns `(records, is_idle)`, or None after the end record. The records may be
+    /// empty. `is_idle` means that a following search is waiting for new lines.
     pub fn read(&mut self) -> Option<(Vec<u8>, bool)> {
         self.read_until(Instant::now() + READ_TIME_MAX)
     }
@@ -94,11 +94,11 @@ impl Search {
         Some((self.output.take(), is_idle))
     }
 
-    /// Gives one log a turn.
+    /// Runs one collector turn for the next log, or begins the search if no log is left.
     fn catch_up(&mut self) {
         let Stage::CatchUp { logs, turns } = &mut self.stage else { return };
         let Some((path, source)) = logs.last() else { return self.begin() };
-        // The collector's thread reports the errors.
+        // Ignore errors here; the collector's thread reports them.
         let has_more =
             self.reader.filter.selects(source) && self.store.collect_turn(path, ReadMode::Repeatable).unwrap_or(false);
         *turns += 1;
@@ -138,7 +138,7 @@ impl Search {
             return;
         };
         let Some((blocks, headers)) = open else {
-            // The reader reports what cannot be read, if it is among the last lines.
+            // Skip unreadable segments. The reader reports them later if they are part of the tail.
             if let Ok(Some((mut blocks, _))) = reader::open(&self.store, segment, filter) {
                 let headers = std::iter::from_fn(|| blocks.next_header().ok().flatten()).collect();
                 *open = Some((blocks, headers));
@@ -166,10 +166,10 @@ impl Search {
         }
     }
 
-    /// Returns whether it has to wait for new lines.
+    /// Reads lines into the output. Returns whether the search has to wait for new lines.
     fn read_lines(&mut self, deadline: Instant) -> bool {
         let is_caught_up = self.reader.read_until(deadline, &mut self.output) == Progress::CaughtUp;
-        // Lines are stored a little after their time.
+        // Keep following for 5 s past `until`, because lines are stored with a short delay.
         let is_over = self.reader.filter.until.is_some_and(|until| until < now() - 5 * NANOS_PER_SECOND);
         if self.output.left == 0 || (is_caught_up && (!self.follow || is_over)) {
             self.output.bytes.extend(b"{\"end\":true}\n");
@@ -184,7 +184,7 @@ impl Search {
     }
 }
 
-/// Keeps the `count` latest times and those equal to the earliest of them, which it returns.
+/// Keeps the `count` latest times, including ties. Returns the earliest time kept.
 fn keep_newest(times: &mut Vec<i64>, count: usize) -> i64 {
     let cutoff = *times.select_nth_unstable_by_key(count - 1, |&time| Reverse(time)).1;
     times.retain(|&time| time >= cutoff);
@@ -195,13 +195,13 @@ fn keep_newest(times: &mut Vec<i64>, count: usize) -> i64 {
 pub(crate) struct Output {
     bytes: Vec<u8>,
     node: String,
-    /// Lines until the limit.
+    /// The number of lines left before the limit.
     left: u64,
     /// The query's `since`. A tail raises the filter's copy temporarily.
     since: Option<i64>,
     /// The time at which the tail begins, and how many lines with that time to skip.
     skipped: (Option<i64>, usize),
-    /// The fields of each source, by its address. The entry keeps that address in use.
+    /// The encoded fields of each source, by its address. Holding the `Arc` keeps the address from being reused.
     sources: HashMap<usize, (Arc<Source>, Vec<u8>)>,
     second: (i64, String),
 }

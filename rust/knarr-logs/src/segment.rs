@@ -60,7 +60,7 @@ pub(crate) struct Preamble {
     pub cursor: Cursor,
 }
 
-/// What is kept in memory of a segment.
+/// The in-memory metadata of a segment.
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub id: SegmentId,
@@ -81,7 +81,7 @@ pub(crate) enum LoadResult {
         preamble: Box<Preamble>,
         cut: bool,
     },
-    /// Without the preamble, nobody knows who may read the lines.
+    /// The preamble is unreadable, so the lines have no known source and access to them cannot be authorized.
     Damaged,
     NewerVersion,
 }
@@ -134,7 +134,7 @@ impl Segment {
         self.end_line.saturating_sub(self.first_line)
     }
 
-    /// Retention cannot remove a segment without lines, so its labels must not count: others would pay for them.
+    /// The size for retention. An empty segment counts as one page: it cannot be evicted, so others would be instead.
     pub fn disk_bytes(&self) -> u64 {
         if self.lines() == 0 { PAGE_BYTES } else { self.bytes.next_multiple_of(PAGE_BYTES) }
     }
@@ -164,7 +164,7 @@ fn read_preamble(file: &File, bytes: &mut Vec<u8>) -> io::Result<Option<u32>> {
     Ok((checksum(version, bytes) == sum).then_some(version))
 }
 
-/// It covers the version, so that a damaged one is not taken for a newer one.
+/// The checksum covers the version, so that a corrupt version is not mistaken for a newer format.
 fn checksum(version: u32, preamble: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(version);
     hasher.update(preamble);

@@ -1,16 +1,16 @@
-//! The beginning of a line that has not ended. A long one waits in a file, because each container can have two.
+//! Buffers an unfinished line. Long lines are spilled to a file, because each container can have two of them.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One record of containerd or Docker.
+/// Longer text is spilled to disk. This is the size of one containerd or Docker record.
 const MEMORY_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Default)]
 pub(crate) struct Spool {
-    /// It has the first `file_bytes` of the text. After a crash it is removed, and the runtime's file is read again.
+    /// Holds the first `file_bytes` of the text. After a crash it is removed, and the runtime's file is reread.
     file: Option<PathBuf>,
     file_bytes: usize,
     rest: Vec<u8>,
@@ -38,7 +38,7 @@ impl Spool {
         }
     }
 
-    /// The text. It is shorter than `len` if somebody has removed the file.
+    /// Returns the whole text, which is shorter than `len` if the spill file was deleted.
     pub fn read(&self) -> Vec<u8> {
         let mut text = self.file.as_ref().and_then(|path| fs::read(path).ok()).unwrap_or_default();
         text.truncate(self.file_bytes);

@@ -22,11 +22,11 @@ use crate::losses::Reason;
 use crate::record::Format;
 use crate::tail::{Phase, ReadMode};
 
-/// How often the files are checked, with one stat(2) each. A search checks its own at once.
+/// How often the files are polled, with one stat(2) each. A search polls its own logs immediately.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How often exited containers are checked, old segments removed and the losses saved.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(10);
-/// Chunks of one log before the next log has its turn.
+/// Maximum number of chunks read from one log before the next log has its turn.
 const STEPS_PER_TURN: usize = 8;
 
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ pub struct Stats {
     pub disk_bytes: u64,
     pub segments: usize,
     pub lines: u64,
-    /// Lines since the store was created.
+    /// The number of lines dropped since the store was created, by reason.
     pub dropped: BTreeMap<Reason, u64>,
     /// The error of the last round of collection, or "".
     pub problem: String,
@@ -51,7 +51,7 @@ pub struct Stats {
 pub struct Store {
     pub(crate) directory: PathBuf,
     pub(crate) node: String,
-    /// Nanoseconds.
+    /// The retention time in nanoseconds.
     pub(crate) max_age: i64,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
     /// Shares the labels of the segments that readers have open.
@@ -64,7 +64,7 @@ pub struct Store {
 }
 
 impl Store {
-    /// Fails if another process has the directory open.
+    /// Opens or creates the store. Fails if another process has the directory open.
     pub fn open(options: Options) -> io::Result<Arc<Store>> {
         let Options { directory, node, max_bytes, max_age_seconds } = options;
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
@@ -81,7 +81,7 @@ impl Store {
         Ok(Arc::new(Store { directory, node, max_age, catalog, labels: Mutex::default(), collector, problem, thread }))
     }
 
-    /// Collects in a thread, until `close`.
+    /// Starts the collector thread, which runs until `close`.
     pub fn start(self: &Arc<Self>) -> io::Result<()> {
         let (store, (sender, stop)) = (Arc::clone(self), mpsc::channel());
         let thread = thread::Builder::new().name("knarr-logs".to_owned()).spawn(move || store.run(&stop))?;
@@ -93,7 +93,7 @@ impl Store {
     pub fn close(&self) -> io::Result<()> {
         if let Some((sender, thread)) = self.thread.lock().take() {
             drop(sender);
-            // The thread catches its panics.
+            // Joining cannot fail, because the thread catches its panics.
             let _ = thread.join();
         }
         self.collector.lock().take().map_or(Ok(()), |(mut collector, _lock)| collector.save_losses())
@@ -105,12 +105,12 @@ impl Store {
         self.with(|collector| collector.track(path, format, source, phase))
     }
 
-    /// Stores what the files at or below `prefix` have now, durably. Call it before a rotation.
+    /// Durably stores the current contents of the files at or below `prefix`. Call it before a rotation.
     pub fn flush(&self, prefix: &Path) -> io::Result<()> {
         self.drain(prefix, None)
     }
 
-    /// As `flush`, with the lines that have not ended. Call it before the files are removed, and `forget` afterwards.
+    /// Like `flush`, but also stores unfinished lines. Call it before removing the files, and `forget` afterwards.
     pub fn finish(&self, prefix: &Path) -> io::Result<()> {
         self.drain(prefix, Some(Phase::Removed))
     }
@@ -122,7 +122,7 @@ impl Store {
         })
     }
 
-    /// Removes segments at once if the store is larger.
+    /// Sets the size limit, and removes segments at once if the store exceeds it.
     pub fn set_max_bytes(&self, max_bytes: u64) -> io::Result<()> {
         self.with(|collector| {
             collector.set_max_bytes(max_bytes);
@@ -169,7 +169,7 @@ impl Store {
             if is_due {
                 maintained = Some(Instant::now());
             }
-            // Only a round with maintenance has tried everything.
+            // Clear the problem only after a maintenance round, since other rounds do not retry everything.
             if is_due || result.is_err() {
                 *self.problem.lock() = result.err().map(|error| error.to_string()).unwrap_or_default();
             }
@@ -178,7 +178,7 @@ impl Store {
     }
 
     fn drain(&self, prefix: &Path, phase: Option<Phase>) -> io::Result<()> {
-        /// 4 GiB. A writer that is faster than the collector must not keep the caller forever.
+        /// Stop after 4 GiB, so that a writer that outpaces the collector cannot block the caller forever.
         const TURNS_MAX: usize = 1024;
         let mut result = Ok(());
         for path in self.with(|collector| Ok(collector.paths(prefix))).unwrap_or_default() {
@@ -220,7 +220,7 @@ impl Store {
         let mut guard = self.collector.lock();
         let result = guard.as_mut().ok_or_else(|| io::Error::other("the log store is closed"));
         let result = result.and_then(|(collector, _)| work(collector));
-        // The thread must not take the lock again before those who wait for it.
+        // Unlock fairly, so that the collector thread cannot starve other waiters.
         MutexGuard::unlock_fair(guard);
         result
     }

@@ -23,7 +23,7 @@ const RECORD_HEAD_BYTES: usize = 256;
 /// containerd writes what it has buffered to the old file after it has opened the new one. So a renamed file is left
 /// only when it has not changed for this long.
 const SETTLE_NANOS: i64 = 2 * NANOS_PER_SECOND;
-/// If its change is further in the future, the clock was set back, and waiting is useless.
+/// A modification time further in the future means that the clock was set back, so the file counts as settled.
 const CLOCK_STEP_NANOS: i64 = 60 * NANOS_PER_SECOND;
 
 struct PartialLine {
@@ -145,7 +145,7 @@ impl Tail {
         Ok(outcome)
     }
 
-    /// Frees the memory of long lines that have not ended.
+    /// Moves long unfinished lines from memory to disk.
     pub fn spill(&mut self, directory: &Path) {
         for partial in self.streams.iter_mut().filter_map(|state| state.partial.as_mut()) {
             partial.text.spill(directory);
@@ -187,7 +187,7 @@ impl Tail {
         Ok(files.split_off(index))
     }
 
-    /// Takes the whole records of the next chunk.
+    /// Consumes the complete records of the next chunk.
     fn read_chunk(
         &mut self,
         file: &LogFile,
@@ -228,7 +228,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Takes what is left without a newline, and continues in the next file.
+    /// Consumes a final record that has no newline, and moves on to the next file.
     fn finish_file(
         &mut self,
         file: &LogFile,
@@ -241,8 +241,8 @@ impl Tail {
             self.take_long(file, file.len, buffer, batch, outcome)?;
         }
         if let Some(next) = next {
-            // A line may go on in the next file. One that began in the file before is ended, because that file is
-            // about to be removed.
+            // A line may continue in the next file. End lines that began in the previous file, which is about to be
+            // removed.
             self.end_partials(batch, |partial| partial.start.file != file.id);
             for state in &mut self.streams {
                 state.stored_to.take_if(|position| position.file == file.id);
@@ -253,7 +253,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Takes the record at the current position, which then moves to `end`.
+    /// Consumes the record at the current position, and advances the position to `end`.
     fn take(&mut self, file: &LogFile, bytes: &[u8], end: u64, batch: &mut Batch, outcome: &mut Outcome) {
         let start = Position { file: file.id, offset: self.offset() };
         self.at = Some(Position { file: file.id, offset: end });
@@ -311,7 +311,7 @@ fn truncate_line(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
     Line { time, stream, truncated: true, text: &text[..boundary.unwrap_or(LINE_BYTES_MAX)] }
 }
 
-/// A truncated file can begin like its copy; then the length tells them apart.
+/// Finds the file of a position. A truncated file can have the same id as its copy; the length tells them apart.
 fn index_of(files: &[LogFile], position: Position) -> Option<usize> {
     let long_enough = files.iter().rposition(|file| file.id == position.file && file.len >= position.offset);
     long_enough.or_else(|| files.iter().position(|file| file.id == position.file))

@@ -18,10 +18,10 @@ use crate::segment::{Preamble, Segment, SegmentId};
 /// A block with less text is merged with its neighbours, up to `MERGED_BYTES`.
 const SMALL_BYTES: usize = 128 << 10;
 const MERGED_BYTES: usize = 384 << 10;
-/// A search needs memory and time for each line of a block, however short it is.
+/// The line limit of a merged block. Every line costs a search memory and time, however short it is.
 const MERGED_LINES: u64 = 16_384;
-/// A segment is compacted when it has this many new small blocks, and they are a quarter of it. So a byte is copied
-/// only a few times.
+/// Compact a segment once it has this many new small blocks and they make up a quarter of its size. Each byte is then
+/// copied only a few times.
 const SMALL_BLOCKS_MAX: u64 = 256;
 
 pub(crate) struct Writer {
@@ -34,12 +34,12 @@ pub(crate) struct Writer {
 
 impl Writer {
     pub fn new(preamble: Preamble, segment: Segment) -> Writer {
-        // The blocks of an earlier process count as small.
+        // Assume that blocks written before a restart are small, so that `seal` compacts them.
         let small_blocks = segment.lines().min(2);
         Writer { preamble, segment, small_blocks, small_bytes: 0 }
     }
 
-    /// After an error, nothing has changed.
+    /// Appends a batch as one block. After an error, the segment is unchanged.
     pub fn append(&mut self, directory: &Path, encoder: &mut Encoder, batch: &Batch, cursor: Cursor) -> io::Result<()> {
         let segment = &mut self.segment;
         let place =
@@ -81,7 +81,7 @@ impl Writer {
         Ok(())
     }
 
-    /// If the disk is full or a block is damaged, the segment stays as it is; that only costs space.
+    /// Merges small blocks. On a full disk or a damaged block the segment stays unchanged, which only costs space.
     fn compact(&mut self, directory: &Path, encoder: &mut Encoder) {
         (self.small_blocks, self.small_bytes) = (0, 0);
         let mut len = 0;

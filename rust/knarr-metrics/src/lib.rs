@@ -14,7 +14,7 @@ pub use family::Family;
 pub use histogram::{Histogram, exponential_bounds};
 pub use process::process;
 
-/// The HELP and TYPE lines of a metric.
+/// Appends the HELP and TYPE lines of a metric.
 pub fn write_header(out: &mut String, name: &str, kind: &str, help: &str) {
     let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}"); // writing to a String cannot fail
 }

@@ -7,7 +7,7 @@ use crate::{write_header, write_sample};
 /// The unit of times in /proc, which is fixed on x86-64 and arm64.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// CPU time, memory and start time. They are omitted if /proc cannot be read.
+/// Appends this process's CPU time, memory and start time. They are omitted if /proc cannot be read.
 pub fn process(out: &mut String) {
     let [stat, status, system] =
         ["/proc/self/stat", "/proc/self/status", "/proc/stat"].map(|path| read_to_string(path).unwrap_or_default());

@@ -13,7 +13,7 @@ fn set_log_level(level: &str) -> PyResult<()> {
     Err(PyValueError::new_err(format!("unknown log level {level:?}: use debug, info, warning or error")))
 }
 
-/// Also starts the log, at the level `warning`.
+/// Registers `set_log_level`, and starts logging at the level `warning`.
 pub fn register(m: &Bound<'_, PyModule>) -> PyResult<()> {
     logging::init();
     m.add_function(wrap_pyfunction!(set_log_level, m)?)

@@ -10,7 +10,7 @@ use pyo3::PyResult;
 use pyo3::exceptions::PyOSError;
 use tokio::runtime::{Builder, Runtime};
 
-/// More than two threads only compete on small machines; on large ones, use one for every second core.
+/// One worker per two cores, from 2 to 16. On small machines, more than two would only compete.
 fn worker_count() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16))
 }

@@ -29,7 +29,7 @@ pub enum Protocol {
     V5,
     V4,
     V4Base64,
-    /// `channel.k8s.io` and the empty one: the error channel contains plain text.
+    /// `channel.k8s.io`, or no subprotocol: the error channel contains text instead of a Status.
     V1,
     V1Base64,
 }
@@ -47,7 +47,7 @@ impl Protocol {
         }
     }
 
-    /// The first supported one among the client's offers; None if there is none.
+    /// The first supported protocol among the client's offers.
     pub fn choose<'a>(offers: impl IntoIterator<Item = &'a str>) -> Option<Self> {
         offers.into_iter().find_map(|offer| Self::ALL.into_iter().find(|known| known.as_str() == offer.trim()))
     }

@@ -49,7 +49,7 @@ fn is_issued_by(
 ) -> bool {
     authorities.iter().filter_map(|authority| parse(authority).ok()).any(|authority| {
         authority.subject().as_raw() == leaf.issuer().as_raw()
-            // Name constraints are not evaluated here, so a CA that has some does not count.
+            // Skip CAs with name constraints, which are not evaluated here.
             && matches!(authority.name_constraints(), Ok(None))
             && has_signed(&authority, leaf.tbs_certificate.as_ref(), &leaf.signature_value.data, algorithms)
     })

@@ -19,7 +19,7 @@ pub struct ServerVerifier {
     roots: Option<RootCertStore>,
     /// The roots as they were given. A server may present one of them as its own certificate.
     trusted: Vec<CertificateDer<'static>>,
-    /// A file whose certificates replace these.
+    /// A CA file that is reread at each handshake and overrides the roots.
     file: Option<PathBuf>,
     algorithms: WebPkiSupportedAlgorithms,
 }

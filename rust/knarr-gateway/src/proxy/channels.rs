@@ -81,8 +81,7 @@ pub async fn relay(
                 session.output()
             };
             if !output.is_empty() && write(&mut to_kubelet, &output).await.is_err() {
-                // Data that the kubelet sent earlier is still being read, and that direction decides when everything is
-                // finished.
+                // After a write error, let the other direction drain the kubelet's output and end the relay.
                 std::future::pending::<()>().await;
             }
         }

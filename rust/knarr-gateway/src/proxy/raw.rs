@@ -33,7 +33,7 @@ const HOP_BY_HOP: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
-/// Headers between the client and us: its token, and the accepted encodings if we read the response too.
+/// Headers meant for this server only. Accept-Encoding is dropped because we may have to read the response.
 const NOT_FORWARDED: [HeaderName; 3] = [AUTHORIZATION, HOST, ACCEPT_ENCODING];
 
 /// The target of a forwarded request.
@@ -95,13 +95,13 @@ pub async fn relay(
     Ok(answer)
 }
 
-/// A header may be repeated, like Set-Cookie. Its values replace those of the server.
+/// Copies the backend's headers over ours, keeping all values of repeated ones such as Set-Cookie.
 fn copy_response_headers(from: &HeaderMap, to: &mut Reply) {
     let copied = end_to_end(from).filter(|(name, _)| **name != CONTENT_LENGTH);
     to.headers_mut().extend(copied.map(|(name, value)| (name.clone(), value.clone())).collect::<HeaderMap>());
 }
 
-/// The headers that a proxy passes on. `Connection` may name more that it must not.
+/// The headers that a proxy forwards: all except hop-by-hop headers and those named in `Connection`.
 pub fn end_to_end(headers: &HeaderMap) -> impl Iterator<Item = (&HeaderName, &HeaderValue)> {
     let named: BTreeSet<String> = upgrade::texts(headers, CONNECTION).map(str::to_ascii_lowercase).collect();
     headers.iter().filter(move |(name, _)| !HOP_BY_HOP.contains(&name.as_str()) && !named.contains(name.as_str()))

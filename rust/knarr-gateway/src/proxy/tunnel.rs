@@ -70,7 +70,7 @@ pub async fn answer(gateway: &Gateway, target: Target<'_>, client: Option<OnUpgr
     Ok(reply)
 }
 
-/// Both directions run at the same time, each at its reader's speed. If one ends, both end.
+/// Copies data in both directions, each at its reader's speed, until either direction ends.
 async fn relay(socket: Socket, backend: Upgraded) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut from_kubelet, mut to_kubelet) = tokio::io::split(TokioIo::new(backend));
@@ -82,8 +82,7 @@ async fn relay(socket: Socket, backend: Upgraded) {
                 _ => continue,
             };
             if write(&mut to_kubelet, &bytes).await.is_err() {
-                // Data that the kubelet sent earlier is still being read, and that direction decides when everything is
-                // finished.
+                // After a write error, let the other direction drain the kubelet's output and end the relay.
                 std::future::pending::<()>().await;
             }
         }

@@ -28,8 +28,8 @@ const JOINED_BYTES_MAX: usize = 64 << 10;
 /// Bytes returned at once. HTTP/2 buffers everything it gets while the client does not read, regardless of the size.
 const FRAME_BYTES_MAX: usize = 128 << 10;
 
-/// Takes the next frame. The frames of large bytes are copies, because a slice in HTTP/2's buffer would keep all of them
-/// in memory, also after they have stopped counting as unread.
+/// Takes the next frame. Frames of a large body are copies, because a slice in HTTP/2's buffer would keep the whole
+/// body in memory after it has stopped counting as unread.
 fn take_frame(bytes: &mut Bytes) -> Bytes {
     if bytes.len() <= FRAME_BYTES_MAX {
         return std::mem::take(bytes);
@@ -59,7 +59,7 @@ impl std::fmt::Debug for ReplyBody {
 }
 
 impl ReplyBody {
-    /// Bytes, in the pieces in which they arrived.
+    /// Creates a complete body from chunks, without joining them.
     pub fn whole(mut chunks: Vec<Bytes>) -> Self {
         chunks.retain(|chunk| !chunk.is_empty());
         match chunks.len() {
@@ -87,7 +87,7 @@ impl ReplyBody {
         }
     }
 
-    /// Calls `read` with the whole body; with nothing for a stream.
+    /// Calls `read` with the body's chunks, or with an empty slice for a stream.
     pub(crate) fn with_chunks<T>(&self, read: impl FnOnce(&[Bytes]) -> T) -> T {
         let of = |body: &Self| match body {
             Self::One(bytes) => vec![bytes.clone()],
@@ -128,7 +128,7 @@ impl ReplyBody {
         }
     }
 
-    /// The next piece as it was created; for a watch, one event. None: the end, or a failure that ends it.
+    /// Polls for the next chunk without joining; for a watch, one event. None at the end or after an error.
     pub fn poll_piece(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         match self {
             Self::Watch(watch) => return watch.next(cx),
@@ -189,7 +189,7 @@ impl Body for ReplyBody {
     }
 }
 
-/// A body and its share of the budget for unread responses. It returns its share as soon as no large part is left.
+/// A body and its reservation in the budget for unread responses, which is released once the buffered data is sent.
 struct ReservedBody {
     body: ReplyBody,
     room: Option<Reservation>,
@@ -255,7 +255,7 @@ pub struct WatchMetrics {
 /// one write.
 pub struct WatchBody {
     watcher: Watcher,
-    /// Taken from the watcher, but too large to join.
+    /// A frame that was taken from the watcher, but did not fit into the last write.
     held: Option<Bytes>,
     ended: bool,
     figures: Arc<WatchMetrics>,

@@ -90,7 +90,7 @@ fn clause_accept(clause: &str, stream: bool, protobuf: bool) -> Option<Accept> {
     })
 }
 
-/// The accepted types for a static document: `None` if the header contains none of `offers`.
+/// Returns the index of the offer that the Accept header prefers, or None if it accepts none.
 pub fn choose<'a>(header: Option<&str>, offers: impl Iterator<Item = &'a str> + Clone) -> Option<usize> {
     let header = header.unwrap_or_default().trim();
     if header.is_empty() {

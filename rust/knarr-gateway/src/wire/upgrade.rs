@@ -28,7 +28,7 @@ pub type Socket = WebSocketStream<TokioIo<Upgraded>>;
 
 /// Maximum size of a message; clients send 32 kB at a time.
 const MESSAGE_BYTES_MAX: usize = 4 << 20;
-/// The same on a watch or log, whose client has nothing to send.
+/// Maximum message size on a watch or log, whose client has nothing to send.
 const IGNORED_MESSAGE_BYTES_MAX: usize = 16 << 10;
 /// The buffer size in each direction.
 const COPY_BYTES: usize = 64 << 10;
@@ -57,7 +57,7 @@ pub fn requested_protocol(headers: &HeaderMap) -> Option<&str> {
         .then(|| texts(headers, UPGRADE).next())?
 }
 
-/// A bearer token among the subprotocols, because browsers cannot send it elsewhere.
+/// Finds a bearer token among the subprotocols, the only place where browsers can send it.
 pub fn bearer(headers: &HeaderMap) -> Option<String> {
     let encoded = texts(headers, SEC_WEBSOCKET_PROTOCOL).find_map(|offer| offer.strip_prefix(BEARER))?;
     String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
@@ -102,7 +102,7 @@ pub fn accept_websocket(headers: &HeaderMap, subprotocol: &str) -> Result<Reply,
     Ok(reply)
 }
 
-/// A 101 to `protocol`.
+/// A 101 response that switches to `protocol`.
 pub fn switching_protocols(protocol: &str) -> Reply {
     let mut reply = Reply::new(ReplyBody::Empty);
     *reply.status_mut() = http::StatusCode::SWITCHING_PROTOCOLS;
@@ -113,12 +113,12 @@ pub fn switching_protocols(protocol: &str) -> Reply {
     reply
 }
 
-/// The client side, after the 101 response.
+/// Waits for the upgrade that follows the 101 response, and returns the client's WebSocket.
 pub async fn websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
     limited_websocket(upgrade, MESSAGE_BYTES_MAX).await
 }
 
-/// Like `websocket`, if only the server sends data.
+/// Like `websocket`, for connections on which only the server sends data.
 pub async fn one_way_websocket(upgrade: OnUpgrade) -> Result<Socket, hyper::Error> {
     limited_websocket(upgrade, IGNORED_MESSAGE_BYTES_MAX).await
 }
@@ -152,7 +152,7 @@ pub async fn splice(client: OnUpgrade, backend: Upgraded) {
     copy_both_ways(TokioIo::new(client), TokioIo::new(backend), CLOSE_TIMEOUT).await;
 }
 
-/// grace: how long the backend may go on after the client's end. A silent command would keep the session forever.
+/// Stops at most `grace` after the client's EOF. Otherwise a silent command would keep the session open forever.
 async fn copy_both_ways(
     client: impl AsyncRead + AsyncWrite,
     mut backend: impl AsyncRead + AsyncWrite + Unpin,

@@ -75,8 +75,8 @@ impl Upload {
     }
 }
 
-/// A request can be rejected before its body is read. hyper would then close the connection without telling the client,
-/// whose next request would fail.
+/// Drains the unread body of a rejected HTTP/1 request. Otherwise hyper would close the connection without telling the
+/// client, whose next request would fail.
 impl Drop for Upload {
     fn drop(&mut self) {
         if let Some(body) = self.arriving.take().filter(|_| self.blocks_connection)

@@ -72,8 +72,8 @@ impl Writer {
         self.header(text.len(), (0xa0, 31), 0xda).bytes(text.as_bytes())
     }
 
-    /// `short`: the marker that includes the length, and the most that fits. `long`: that for a length of 16 bits; the
-    /// next one is for 32.
+    /// Writes a type marker and length. `short` is the marker that embeds the length, and its maximum length. `long` is
+    /// the marker for 16-bit lengths, and `long + 1` the marker for 32-bit lengths.
     fn header(&mut self, length: usize, short: (u8, usize), long: u8) -> &mut Self {
         if length <= short.1 {
             self.bytes(&[short.0 | length as u8])

@@ -22,7 +22,7 @@ use crate::store::Store;
 
 /// The approximate size at which a batch is full, before compression. Receivers commonly accept 1 MB.
 const BATCH_BYTES: usize = 768 << 10;
-/// What a line needs in a batch beside its text and source.
+/// The estimated encoded size of a line, excluding its text and source.
 const LINE_OVERHEAD_BYTES: usize = 64;
 /// A namespace sends at most this much in a round, so that the others get their turn.
 const ROUND_SHARE_BYTES: usize = 4 << 20;
@@ -33,7 +33,7 @@ pub enum Encoding {
     Forward { tag: String },
     /// OTLP's protobuf, with gzip.
     Otlp,
-    /// The same, with the fields that [`VictoriaLogsQuery`] reads.
+    /// OTLP with the fields that [`VictoriaLogsQuery`] reads.
     VictoriaLogs,
 }
 
@@ -43,7 +43,7 @@ pub struct Export {
     reader: Reader,
     acknowledged: Positions,
     batch: Batch,
-    /// What each namespace has sent in this round of the reader.
+    /// The bytes that each namespace has sent in the reader's current round.
     round_bytes: HashMap<String, usize>,
 }
 
@@ -63,7 +63,7 @@ impl Export {
         Ok(Export { store, encoding, reader, acknowledged, batch: Batch::default(), round_bytes: HashMap::new() })
     }
 
-    /// Reads the next batch. Call `acknowledge` or `rewind` before the one after it.
+    /// Reads the next batch. Call `acknowledge` or `rewind` before reading again.
     pub fn read(&mut self) -> BatchSummary {
         self.batch = Batch { repeats_sources: matches!(self.encoding, Encoding::Forward { .. }), ..Batch::default() };
         let mut progress = self.reader.read(&mut self.batch);
@@ -87,7 +87,7 @@ impl Export {
         self.batch.by_namespace().map(<[Entry]>::len).collect()
     }
 
-    /// A request with these lines of the batch. `id`: what a Forward receiver acknowledges it with.
+    /// Encodes a range of the batch's lines as a request. A Forward receiver acknowledges it with `id`.
     pub fn encode(&self, lines: Range<usize>, id: &str) -> io::Result<Vec<u8>> {
         let entries = self.batch.entries.get(lines).ok_or(io::ErrorKind::InvalidInput)?;
         let lines = entries.iter().map(|entry| {
@@ -149,7 +149,7 @@ struct Entry {
     bytes: usize,
 }
 
-/// A line with its source, and its number there.
+/// A line with its source and line number.
 type NumberedLine<'a> = (&'a Arc<Source>, u64, Line<'a>);
 
 impl Sink for Batch {
@@ -177,7 +177,7 @@ impl Sink for Batch {
     }
 }
 
-/// The fields below `kubernetes` that are not empty, named as by Fluentd and Fluent Bit. They have no `workload`.
+/// The non-empty `kubernetes` fields, named as in Fluentd and Fluent Bit. `workload` is knarr's addition.
 fn metadata(source: &Source) -> impl Iterator<Item = (&str, &str)> {
     let fields = [
         ("host", source.node.as_str()),
@@ -191,7 +191,7 @@ fn metadata(source: &Source) -> impl Iterator<Item = (&str, &str)> {
     fields.into_iter().filter(|(_, value)| !value.is_empty())
 }
 
-/// The text as UTF-8, which receivers expect, and its bytes in base64 if that has changed it.
+/// Converts text to UTF-8, which receivers expect. If that is lossy, also returns the original bytes in base64.
 fn as_utf8(text: &[u8]) -> (Cow<'_, str>, Option<String>) {
     match str::from_utf8(text) {
         Ok(text) => (text.into(), None),

@@ -28,7 +28,7 @@ struct Request {
 struct ResourceLogs {
     #[prost(message, required, tag = "1")]
     resource: Resource,
-    /// A list in OTLP. One element has the same encoding.
+    /// A repeated field in OTLP. A single message has the same encoding as a list of one.
     #[prost(message, required, tag = "2")]
     scope_logs: ScopeLogs,
 }
@@ -176,7 +176,7 @@ pub(super) fn record(_number: u64, line: Line<'_>) -> LogRecord {
     LogRecord::new(line, &text, base64, vec![KeyValue::text("log.iostream", line.stream.name())])
 }
 
-/// The lines that a successful response says were discarded. A response in another format says nothing.
+/// The number of rejected lines that a successful response reports; 0 if it cannot be decoded.
 pub fn rejected_lines(response: &[u8]) -> u64 {
     let partial = Response::decode(response).ok().and_then(|response| response.partial_success);
     partial.map_or(0, |partial| partial.rejected_log_records.max(0).unsigned_abs())

@@ -26,7 +26,7 @@ use crate::search::Output;
 
 /// The value of `knarr.format`. It also tells these rows from those that others have inserted.
 const FORMAT: &str = "1";
-/// VictoriaLogs silently drops a row of over 2 MiB. A line in base64 has up to 1.4 MiB; this and the labels come on top.
+/// Text limit for a line that is also sent in base64 (up to 1.4 MiB). VictoriaLogs silently drops rows over 2 MiB.
 const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;
 
 pub(super) fn resource(source: &Source) -> Resource {
@@ -46,7 +46,7 @@ pub(super) fn record(number: u64, line: Line<'_>) -> LogRecord {
     let base64 = base64.or_else(|| may_be_reformatted(&text).then(|| STANDARD.encode(line.text)));
     let end = if base64.is_some() { text.floor_char_boundary(LOSSY_TEXT_BYTES_MAX) } else { text.len() };
     let mut attributes = vec![KeyValue::text("stream", line.stream.name()), KeyValue::number("knarr.line", number)];
-    // VictoriaLogs replaces an empty message with a text of its own.
+    // Flag empty lines, because VictoriaLogs replaces an empty message with a placeholder.
     attributes.extend(text.is_empty().then(|| KeyValue::flag("knarr.empty")));
     LogRecord::new(line, &text[..end], base64, attributes)
 }
@@ -66,11 +66,11 @@ pub struct Row {
     /// A hash that identifies the log.
     pub source: u64,
     pub number: u64,
-    /// As a node would send it; empty if the search does not select the line.
+    /// The JSON record as a node would send it; empty if the search does not select the line.
     pub record: Vec<u8>,
 }
 
-/// All values are text, and empty ones are left out.
+/// A row as VictoriaLogs returns it. All values are strings, and empty values are omitted.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct StoredRow {
@@ -134,7 +134,7 @@ impl StoredSource {
     }
 }
 
-/// A search without its times, which the caller adds to the LogsQL.
+/// A search without its time range, which the caller adds to the LogsQL.
 #[derive(Clone)]
 pub struct VictoriaLogsQuery {
     filter: Arc<Filter>,
@@ -152,7 +152,7 @@ impl VictoriaLogsQuery {
         VictoriaLogsQuery { filter: Arc::new(filter), node }
     }
 
-    /// Filters of LogsQL, without pipes. Every text of the user is in a quoted string.
+    /// Returns the LogsQL filters, without pipes. All user input is quoted.
     pub fn logsql(&self) -> String {
         let mut out = format!("{{knarr.format={}", quoted(FORMAT));
         let Some((query, selector)) = &self.filter.sources else { return out + "}" };
@@ -265,13 +265,13 @@ fn label_filter(requirement: &Requirement) -> String {
     format!("{not}knarr.labels:~{}", quoted(&pattern))
 }
 
-/// A regular expression for the text as a string of JSON.
+/// A regular expression that matches the text encoded as a JSON string.
 fn json_pattern(text: &str) -> String {
     regex::escape(&json!(text).to_string())
 }
 
-/// VictoriaLogs matches a pattern's literal prefix by itself, and the rest without what precedes it. So it would miss
-/// `foo` for `foo\b`. An alternative that never matches prevents that; plain words keep the faster way.
+/// Adds an alternative that never matches. Otherwise VictoriaLogs matches a literal prefix and the rest separately, and
+/// misses `foo` for `foo\b`. Patterns of literal words stay unchanged, which is faster.
 fn disable_prefix_matching(pattern: &str) -> String {
     if pattern.chars().all(|char| char.is_alphanumeric() || " |_-:/=,\"'".contains(char)) {
         return pattern.to_owned();
@@ -279,7 +279,7 @@ fn disable_prefix_matching(pattern: &str) -> String {
     format!(r"\z\x00|{pattern}")
 }
 
-/// A string of LogsQL, which has Go's syntax.
+/// Quotes a string for LogsQL, which uses Go's syntax.
 fn quoted(text: &str) -> String {
     let mut out = String::from('"');
     for char in text.chars() {

@@ -5,7 +5,7 @@ use pyo3::prelude::*;
 
 use crate::client::view::{View, view_error};
 
-/// See rust/knarr-view/src/ownership.rs.
+/// The Python binding of [`knarr_view::Ownership`].
 #[pyclass(frozen, module = "knarr._core")]
 #[derive(Default)]
 struct Ownership(Mutex<knarr_view::Ownership>);

@@ -55,7 +55,7 @@ pub fn parse_steps(given: &Bound<'_, PyList>) -> PyResult<Vec<Step>> {
 #[derive(Default)]
 struct BodyBuffer {
     text: Vec<u8>,
-    /// Dicts and lists by their address. All of them live as long as the plan.
+    /// The encoded range of each dict and list, by its address. The objects live as long as the plan.
     known: HashMap<usize, Range<usize>>,
 }
 

@@ -202,7 +202,7 @@ fn encode_body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
 #[derive(Clone, Copy)]
 enum ResponseForm {
     Bytes,
-    /// Like the previous form, but a redirect is an error too.
+    /// Like `Bytes`, but a redirect is an error too.
     Success,
     Object,
     Written,
@@ -417,8 +417,7 @@ pub fn to_duration(seconds: f64) -> PyResult<Duration> {
     Duration::try_from_secs_f64(seconds).map_err(value_error)
 }
 
-/// The minimum interval between notifications of a loop. The first one is sent immediately, so only a series of them is
-/// delayed.
+/// The minimum interval between change notifications. The first is sent at once, so only bursts are delayed.
 const CHANGES_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Passes notifications to the loop, and combines those that arrive before it runs.

@@ -314,7 +314,7 @@ impl Lens {
         self.rows(py, &view, view.controlled_not_matching(&Uid::new(uid), &selector))
     }
 
-    /// The rows whose field, a declared index, equals a string.
+    /// The rows in which an indexed field equals `value`.
     fn with_field<'py>(&self, py: Python<'py>, field: &str, value: &str) -> PyResult<Bound<'py, PyList>> {
         let mut text = Vec::with_capacity(value.len() + 2);
         json::write_str(value, &mut text);
@@ -323,7 +323,7 @@ impl Lens {
         self.rows(py, &view, found)
     }
 
-    /// The strings in a field, a declared index, each with the number of its rows.
+    /// The string values of an indexed field, each with its number of rows.
     fn field_values<'py>(&self, py: Python<'py>, field: &str) -> PyResult<Bound<'py, PyDict>> {
         let (view, values) = (lock(&self.view), PyDict::new(py));
         for (text, count) in view.field_values(field).map_err(view_error)?.filter(|(text, _)| text.starts_with(b"\"")) {

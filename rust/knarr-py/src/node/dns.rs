@@ -105,7 +105,7 @@ fn parse_address(address: &str) -> PyResult<IpAddr> {
     address.parse().map_err(|_| PyValueError::new_err(format!("{address:?} is not an IP address")))
 }
 
-/// A link-local IPv6 address names its interface: `fe80::1%eth0`.
+/// Parses an upstream server. A link-local IPv6 address may name its interface: `fe80::1%eth0`.
 fn parse_upstream(address: &str, port: u16) -> PyResult<SocketAddr> {
     if address.split_once('%').is_none_or(|(ip, _)| ip.parse::<Ipv6Addr>().is_err()) {
         return Ok(SocketAddr::new(parse_address(address)?, port));

@@ -1,4 +1,4 @@
-//! `LogExport`: batches of a `LogStore` for one receiver. `VictoriaLogsQuery`: a search in what was shipped.
+//! `LogExport` reads batches of a `LogStore` for one receiver. `VictoriaLogsQuery` searches the exported logs.
 
 use knarr_logs::Progress;
 use knarr_logs::export::{self, Encoding, Export};

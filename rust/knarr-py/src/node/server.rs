@@ -35,7 +35,7 @@ impl NodeCall {
     fn answer(&self, reply: NodeReply) -> PyResult<()> {
         let answer =
             self.answer.lock().take().ok_or_else(|| PyRuntimeError::new_err("the call was already answered"))?;
-        // The client may be gone; then nobody waits.
+        // Sending fails only if the client has disconnected.
         let _ = answer.send(Ok(reply));
         Ok(())
     }
@@ -205,7 +205,7 @@ impl NodeServer {
         let serving = self.serving.lock().take();
         let runtime = runtime()?;
         if let Some((_, task)) = serving {
-            // A task that panicked has stopped too.
+            // Ignore the result: a task that panicked has stopped too.
             let _ = py.detach(|| runtime.block_on(task));
         }
         Ok(())

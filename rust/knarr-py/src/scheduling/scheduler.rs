@@ -72,7 +72,7 @@ impl Scheduler {
         Ok(Scheduler(Mutex::new(Some(thread))))
     }
 
-    /// Its metrics in Prometheus' format; empty once it has stopped.
+    /// The scheduler's metrics in Prometheus' format; empty once it has stopped.
     fn metrics(&self) -> String {
         self.0.lock().as_ref().map(|thread| thread.metrics.render()).unwrap_or_default()
     }
@@ -115,7 +115,7 @@ impl RemoteScheduler {
     }
 }
 
-/// Raises ValueError with one line for each field that is wrong.
+/// Parses a scheduler configuration. Raises ValueError with one line for each invalid field.
 fn parse_options(configuration: Option<&[u8]>) -> PyResult<SchedulerOptions> {
     let options = configuration.map_or_else(|| Ok(SchedulerOptions::default()), configurations::parse);
     options.map_err(|problems| configuration_error(&problems))

@@ -19,11 +19,11 @@ use crate::values::codec::{from_python, types};
 /// The number of objects that are converted between two releases of the GIL.
 const CHUNK_OBJECTS: usize = 1024;
 
-/// See `_core.pyi`.
+/// A cluster state on which pods are scheduled without a server. See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
 struct Snapshot(Mutex<knarr_scheduler::Snapshot>, Arc<[CompiledKind]>);
 
-/// See `_core.pyi`.
+/// The compiled kinds that decode and default a `Snapshot`'s objects. See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
 struct Decoder(Arc<[CompiledKind]>);
 

@@ -384,7 +384,7 @@ impl Gateway {
         let runtime = runtime()?;
         py.detach(|| {
             for task in serving {
-                // A task that panicked has stopped too.
+                // Ignore the result: a task that panicked has stopped too.
                 let _ = runtime.block_on(task);
             }
         });

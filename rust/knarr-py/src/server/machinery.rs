@@ -36,7 +36,7 @@ use crate::values::codec::{from_python, to_python};
 const HOOK_BATCH_MAX: usize = 256;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // A panic while the lock was held left no partial state: queues and maps change in one step.
+    // Ignore poisoning: queues and maps change in one step, so a panic leaves no partial state.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -127,9 +127,9 @@ fn run_hooks(queue: &HookQueue) {
                 done.push((answer, answers));
             }
         });
-        // Waking may run the code that waited, so do not do it under the GIL.
+        // Send the results after releasing the GIL, because waking a task may run its code.
         for (answer, answers) in done {
-            // The request may have ended; then nobody waits for the response.
+            // Sending fails only if the request was cancelled.
             let _ = answer.send(answers);
         }
     }
@@ -197,7 +197,7 @@ fn parse_field_error(item: &Value) -> PyResult<FieldError> {
     })
 }
 
-/// Verbs on objects in a store.
+/// Serves the API's verbs on the objects in a store.
 #[pyclass(name = "Machinery", module = "knarr._core", frozen)]
 pub(crate) struct PyMachinery {
     machinery: Arc<Machinery>,

@@ -17,7 +17,7 @@ use crate::storage::store::Store;
 const RECORDS: &str = "knarr/quota/";
 const RECORDS_END: &str = "knarr/quota0";
 
-/// Quota(store, machinery)
+/// Quota(store, machinery): sets the store's size limit and reports its usage.
 #[pyclass(frozen, module = "knarr._core")]
 struct Quota {
     store: Py<Store>,

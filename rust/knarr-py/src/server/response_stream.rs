@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use pyo3::exceptions::PyRuntimeError;
 use pyo3::prelude::*;
 
-/// Return it as the body of one response, and write it from any thread.
+/// A streamed body. A handler returns it for one response, and may write to it from any thread.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct ResponseStream {
     writer: Mutex<Option<StreamWriter>>,

@@ -61,7 +61,7 @@ impl PyColdRequest {
         self.0.query.clone()
     }
 
-    /// Headers with lower-case names, without credentials.
+    /// Headers with lower-case names. Cold routes do not get the Authorization header.
     #[getter]
     fn headers(&self) -> BTreeMap<String, String> {
         self.0.headers.iter().cloned().collect()
@@ -107,7 +107,7 @@ impl Handlers {
         Ok(handlers)
     }
 
-    /// The thread ends when the last sender of jobs is dropped.
+    /// Starts a handler thread, which ends when the last sender of jobs is dropped.
     fn add_thread(&self) -> std::io::Result<()> {
         let (queue, open) = (Arc::clone(&self.queue), Arc::clone(&self.open));
         start_thread("knarr-python", move || {
@@ -121,7 +121,7 @@ impl Handlers {
                 });
                 open.fetch_sub(1, Ordering::Relaxed);
                 drop(share);
-                // The client may have disconnected; then nobody waits for the response.
+                // Sending fails only if the client has disconnected.
                 let _ = answer.send(result);
             }
         })?;
@@ -133,7 +133,7 @@ impl Handlers {
     fn send(&self, job: Job) -> Result<(), String> {
         let threads = self.threads.load(Ordering::Relaxed);
         if self.open.fetch_add(1, Ordering::Relaxed) >= threads && threads < COLD_THREADS {
-            // Without another thread, the request waits for the existing ones.
+            // If no thread can be started, the request waits for an existing thread.
             let _ = self.add_thread();
         }
         self.jobs.try_send(job).map_err(|error| {
@@ -164,7 +164,7 @@ impl ColdHandler for PyRoute {
     }
 
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
-        // A handler that waits for its own server already has a share, and could wait for itself.
+        // Nested requests skip the reservation: their handler already holds a share, and could deadlock.
         let (handler, handlers, is_nested) = (self.handler.clone(), self.handlers.clone(), CALLS_HANDLERS.get());
         Box::pin(async move {
             let share = if is_nested { None } else { Some(handlers.shares.reserve(&request.user).await) };

@@ -43,7 +43,7 @@ impl Sink for ChangeSignal {
     }
 }
 
-/// See `_core.pyi`.
+/// Manages the keys that encrypt a store's Secrets. See `_core.pyi`.
 #[pyclass(frozen, module = "knarr._core")]
 struct Encryption {
     store: Arc<EncryptedStore>,

@@ -159,9 +159,8 @@ impl Store {
         py.detach(|| EtcdStore::check(&options)).map_err(|error| PyOSError::new_err(error.to_string()))
     }
 
-    /// Copies everything to an empty prefix of an etcd, in the form of `connect`. Nobody may write meanwhile. Returns the
-    /// number of records, the revision of the copy, and whether the records have kept theirs. Raises OSError with one
-    /// line.
+    /// Copies everything to an empty etcd prefix; `etcd` is as for `connect`. Nobody may write meanwhile. Returns the
+    /// number of records, the copy's revision, and whether the records kept their revisions. Raises OSError.
     fn copy(&self, py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<(u64, u64, bool)> {
         let (options, store) = (parse_etcd_options(etcd)?, self.raw());
         let copied = py.detach(|| knarr_etcd::copy(&*store, &options));

@@ -37,7 +37,7 @@ fn codec_error(error: Error) -> PyErr {
     }
 }
 
-/// The data is nested too deeply, or contains a cycle.
+/// The error for data that is nested too deeply or contains a cycle.
 pub fn depth_error() -> PyErr {
     codec_error(Error::TooDeep)
 }

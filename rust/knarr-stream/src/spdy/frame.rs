@@ -146,7 +146,7 @@ pub(super) struct Deflater(Compress);
 impl Deflater {
     pub(super) fn new() -> Self {
         let mut zlib = Compress::new(Compression::default(), true);
-        // A context refuses a dictionary only after it has started; this one is new.
+        // This cannot fail: zlib rejects a dictionary only after compression has started.
         let _adler = zlib.set_dictionary(&DICTIONARY);
         Self(zlib)
     }
@@ -225,7 +225,7 @@ impl Inflater {
     }
 }
 
-/// One length-prefixed text. Invalid UTF-8 becomes replacement characters, which match nothing that is looked for.
+/// Reads a length-prefixed string. Invalid UTF-8 becomes replacement characters, which match no known header.
 fn take_text(rest: &mut &[u8]) -> Result<String, Error> {
     let length = rest.try_get_u32().map_err(|_| Error::HeaderBlock)? as usize;
     let (text, tail) = rest.split_at_checked(length).ok_or(Error::HeaderBlock)?;
