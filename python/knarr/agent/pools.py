@@ -14,13 +14,13 @@ from knarr.kits.shares import FairAmounts, FairRate, FairSlots, FairThreads
 USER_AGENT = "knarr-agent"
 SHARES = 4
 WATCHES_SHARE, WATCHES_MIN = 2000, 8
-"""The API server allows a node 10,000 watches."""
+"""A namespace's maximum and guaranteed number of watches. The API server allows a node 10,000."""
 CONTAINERS_PER_POD, MOUNTS_PER_POD, POD_BYTES = 10, 100, 600 << 10
 """A share is this amount times the node's capacity of pods. Linux allows 100,000 mounts."""
 
 
 class Pools:
-    """The sizes depend on the host's memory in bytes, and on the node's capacity of pods."""
+    """The node's shared resource pools, sized by the host's memory in bytes and the node's pod capacity."""
 
     def __init__(self, memory: int = 0, max_pods: int = 110) -> None:
         pods = max(max_pods, 110)
@@ -54,7 +54,7 @@ def threads(share: int, name: str) -> FairThreads:
 
 class FairClient(HttpClient):
     """Keeps a namespace's statuses, tokens and reads from using up the 500 requests that a node may have in progress.
-    share: of concurrent requests, without watches."""
+    share: one namespace's limit of concurrent requests, excluding watches."""
 
     def __init__(self, connection: Connection, share: int) -> None:
         super().__init__(connection, user_agent=USER_AGENT)

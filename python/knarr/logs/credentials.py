@@ -14,11 +14,11 @@ OWN_HEADERS = ("content-length", "content-type", "content-encoding", "transfer-e
 
 
 class CredentialsError(Exception):
-    """A file cannot be used."""
+    """A credentials file is unreadable or invalid."""
 
 
 def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
-    """None without TLS. Without a CA file, the host's CAs are trusted. Raises CredentialsError."""
+    """Build the TLS context, or None without TLS. The host's CAs are the default. Raises CredentialsError."""
     if not endpoint.uses_tls:
         return None
     try:
@@ -27,7 +27,7 @@ def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
         raise unusable_file_error(f"ca-file {endpoint.ca_file}", cause, "a PEM certificate") from None
     if endpoint.cert_file:
         try:
-            # without a password, OpenSSL would ask for one on the terminal
+            # Pass an empty password, or OpenSSL would prompt on the terminal.
             context.load_cert_chain(endpoint.cert_file, endpoint.key_file, password="")
         except OSError as cause:
             files = f"cert-file {endpoint.cert_file} with key-file {endpoint.key_file}"

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def open_session(endpoint: LogEndpoint, timeout_seconds: float) -> aiohttp.ClientSession:
-    """It reads the endpoint's files now. timeout_seconds: for one request. Raises CredentialsError."""
+    """Open a session with the endpoint's current credentials and a timeout per request. Raises CredentialsError."""
     import aiohttp
 
     context, headers = log_credentials.tls_context(endpoint), log_credentials.headers(endpoint)

@@ -27,16 +27,16 @@ _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
 _COMMON = ("timeout", "pretty")  # clients add them to any request, and the gateway applies the timeout
 _PATTERN_CHARACTERS_MAX = 4096
-_FOLDED_CLASSES_MAX = 16  # to ignore case in a large class of characters, the compiler visits each of them
+_FOLDED_CLASSES_MAX = 16  # Case folding is slow: the regex compiler visits every character of a class.
 _IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")
 
 
 @dataclass(frozen=True, kw_only=True)
 class LogQuery:
-    """An empty field selects everything.
+    """The filters of a log search. An empty field matches everything.
 
     workload: Kind/name of an owner of the pod. system: knarr's own logs instead of containers'; component: one of them.
-    since (inclusive), until (exclusive): nanoseconds since 1970. tail: only the last lines. limit: at most these many.
+    since (inclusive), until (exclusive): Unix nanoseconds. tail: only the last N lines. limit: at most N lines.
     """
 
     namespace: str = ""
@@ -57,7 +57,7 @@ class LogQuery:
 
     @staticmethod
     def parse(params: Iterable[tuple[str, str]], *, check: bool = True) -> LogQuery:
-        """The reverse of `params`. Raises ValueError with one line for the user. check: also call that method."""
+        """Parse URL parameters and, with `check`, validate them. Raises ValueError with one line for the user."""
         found: dict[str, Any] = {}
         where = []
         for name, value in params:
@@ -106,7 +106,7 @@ class LogQuery:
         return LogFilter(self)
 
     def params(self) -> list[tuple[str, str]]:
-        """The query of a URL."""
+        """Encode the search as URL query parameters."""
         return [
             *((name, text) for name, field in _TEXTS.items() if (text := getattr(self, field))),
             *(("where", each) for each in self.where),

@@ -40,7 +40,7 @@ class LogEndpoint:
 
     @staticmethod
     def create(url: str, options: Mapping[str, str], directory: str = "") -> LogEndpoint:
-        """directory: what relative paths start from. The text of a ValueError never quotes a possible secret."""
+        """Validate and build an endpoint, with paths relative to `directory`. A ValueError never quotes secrets."""
         url, fields = normalize_url(url), {}
         for name, value in options.items():
             if name not in OPTIONS:

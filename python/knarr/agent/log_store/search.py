@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 CONTENT_TYPE = "application/x-ndjson"
 SEARCHES_MAX = 128
-"""Searches that read stored lines at a time, each with some 8 MiB. One user has fewer, even at several masters."""
+"""The limit of concurrent searches of stored lines, about 8 MiB each. One user gets fewer, even via all masters."""
 FOLLOWERS_MAX = 256
 NAMESPACE_SEARCHES_MAX = 64
 """The limit of searches and followers per namespace. It is not per user, because a node does not know the user."""

@@ -42,7 +42,7 @@ SAVE_SECONDS = 5.0
 REJECTION_SHOWN_SECONDS = 60.0
 DEFAULT_TAG: Final = "kubernetes"
 _SPLITS_MAX: Final = 256
-"""How often a namespace's rejected lines are split. This finds at least 18 bad lines; then whole parts are dropped."""
+"""How often a namespace's rejected batch is bisected. This isolates at least 18 bad lines; then parts are dropped."""
 _STREAM_FIELDS: Final = (
     "knarr.format,knarr.component,kubernetes.host,kubernetes.namespace_name,kubernetes.pod_name,"
     "kubernetes.container_name"

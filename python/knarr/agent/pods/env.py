@@ -25,9 +25,9 @@ _REFERENCE = re.compile(r"\$\$|\$\(([^)]*)\)")
 _ESCAPE = re.compile(r"\$\$")
 _ESCAPED_BYTE = re.compile(r"[\udc80-\udcff]")
 PROCESS_BYTES_MAX = 8 << 20
-"""More than execve(2) accepts. Variables may repeat objects and each other, so a small pod could need any amount."""
+"""The size limit of an expanded environment or command, above execve(2)'s. A small pod can expand without bound."""
 VARIABLES_MAX = 100_000
-"""The limit for Services and for envFrom, each. A short variable takes ten times its length in memory."""
+"""The variable limit for Services, and separately for envFrom. A short variable takes 10 times its length in RAM."""
 
 
 class ConfigError(RuntimeCallError):

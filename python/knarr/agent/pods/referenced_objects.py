@@ -102,7 +102,7 @@ class _PodReferences:
 
 
 class ObjectCache:
-    """Caches the objects. `changed` gets the uid of each pod that uses a changed one. `close` closes the client."""
+    """Caches referenced objects, and calls `changed` with each affected pod's uid. `close` closes the client too."""
 
     def __init__(self, client: Client, changed: Callable[[str], None], pools: Pools) -> None:
         self._client, self._changed = client, changed
@@ -112,8 +112,8 @@ class ObjectCache:
         self._tasks = TaskSet("objects")
 
     def use(self, uid: str, namespace: str, wanted: set[tuple[str, str]]) -> None:
-        """Add objects (kind, name) that the pod uses; its spec cannot lose any. If the namespace has no room for all
-        of the new watches, none begins. Each call tries again for what had no room."""
+        """Start watching the objects (kind, name) that the pod uses; the set can only grow. If the namespace's share
+        cannot fit all new watches, none starts. Each call retries the objects that did not fit."""
         user = self._users.setdefault(uid, _PodReferences())
         keys = {_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
         fits = self._watches.fits(namespace, sum(_weight(key) for key in keys if key not in self._watched))
@@ -155,7 +155,7 @@ class ObjectCache:
                 raise TimeoutError(f'could not read {kind} "{name}" from the API within {SYNC_SECONDS:g} s') from None
 
     def get(self, uid: str, kind: str, namespace: str, name: str) -> Mapping[str, Any] | None:
-        """Returns None if the object does not exist. Raises ConfigError if that is unknown, even for optional ones."""
+        """Return the object, or None if it does not exist. Raises ConfigError if it is unread or over a limit."""
         if not _NAME.fullmatch(name):
             return None
         watched = self._watched.get(key := _key(kind, namespace, name))
@@ -180,7 +180,7 @@ class ObjectCache:
     def _store(self, key: Key, item: Object | None) -> None:
         watched = self._watched[key]
         self._hold(key, None)
-        if item is not None:  # managed fields and the last applied configuration are larger than the data
+        if item is not None:  # Drop managedFields and annotations, which are larger than the data.
             item = item | {"metadata": {"namespace": key[1], "name": key[2]}}
         watched.size = 0 if item is None else _memory_bytes(item)
         if not self._limit_error(key):
@@ -194,7 +194,7 @@ class ObjectCache:
             self._users[uid].held_bytes += watched.held_bytes - before
 
     def _limit_error(self, key: Key) -> str:
-        """Why an object that is not in memory cannot be kept there, or ""."""
+        """Return the limit that caching this object would exceed, or ""."""
         if _is_root_ca(key):
             return ""
         watched = self._watched[key]
@@ -318,7 +318,7 @@ async def volume_of(client: Client, pod: Mapping[str, Any], name: str) -> Mappin
             raise VolumeError(
                 f"PVC {namespace}/{name} was not created for pod {namespace}/{metadata['name']} (pod is not owner)"
             )
-        # The finalizer keeps a deleted claim for its pods, which have to mount it again after a reboot.
+        # Accept a deleted claim that still has its finalizer: its pods must remount it after a reboot.
         protected = CLAIM_PROTECTION in (claim["metadata"].get("finalizers") or ())
         going = claim["metadata"].get("deletionTimestamp") and not protected
         if (claim.get("status") or {}).get("phase") != "Bound" or going:

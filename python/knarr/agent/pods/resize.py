@@ -36,7 +36,7 @@ class ResizeCondition(NamedTuple):
 
 
 def resizable_containers(pod: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Containers and sidecars."""
+    """Yield the pod's sidecars and main containers."""
     yield from (c for c in pod["spec"].get("initContainers") or () if is_sidecar(c))
     yield from pod["spec"]["containers"]
 
@@ -118,7 +118,7 @@ def lowered_memory_limit(container: Mapping[str, Any], applied: Resources | None
 
 
 def max_limits(one: Limits, other: Limits) -> Limits:
-    """Limits that allow both. The pod's cgroup has them during a resize, because it must never be below its
+    """Return the larger of each limit. The pod's cgroup gets these during a resize, so that it is never below its
     containers."""
 
     def larger(a: int, b: int) -> int:

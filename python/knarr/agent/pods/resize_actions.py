@@ -41,7 +41,7 @@ class Resizer:
                     self.applied[entry["containerID"].partition("://")[2]] = entry["resources"]
 
     def update_pod(self, pod: dict[str, Any]) -> dict[str, Any]:
-        """A new revision of the pod, with the allocated resources."""
+        """Store a new revision of the pod, and return it with the allocated resources."""
         self.wanted = pod
         return resize.as_allocated(pod, self.allocated)
 
@@ -112,7 +112,7 @@ class Resizer:
             self.due = shared.clock() + RETRY_SECONDS
 
     async def _check_memory(self, outdated: list[tuple[Any, Container]]) -> None:
-        """A limit below a container's usage would get it killed, so the resize waits. Raises RuntimeCallError."""
+        """Raise RuntimeCallError if a new memory limit is below the container's usage, which would get it killed."""
         limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in outdated}
         if not any(limits.values()):
             return

@@ -19,7 +19,7 @@ QUOTA_PERIOD_US = 100_000
 QUOTA_MIN_US = 1_000
 SHARES_MIN, SHARES_MAX = 2, 262_144
 LIMIT_MAX = 2**63 - 1
-"""The API accepts larger quantities than a runtime's fields can hold."""
+"""Limits are clamped to this, because the API accepts larger quantities than a runtime's fields can hold."""
 GUARANTEED_OOM_SCORE = -997
 BESTEFFORT_OOM_SCORE = 1000
 CRITICAL_PRIORITY = 2_000_000_000
@@ -34,7 +34,7 @@ def is_sidecar(container: Mapping[str, Any]) -> bool:
 
 
 def pod_total(spec: Mapping[str, Any], which: str) -> dict[str, int]:
-    """The pod's "requests" or "limits" of the resources that a node manages. It may name any number of others."""
+    """Sum the pod's "requests" or "limits". Resources that the node does not manage are skipped; there may be many."""
 
     def managed(amounts: Mapping[str, Any]) -> dict[str, Any]:
         pages = (name for name, value in amounts.items() if name.startswith("hugepages-") and value != "0")
@@ -92,7 +92,7 @@ def container_limits(
 
 
 def pod_limits(pod: Mapping[str, Any]) -> Limits:
-    """The pod cgroup's values. It is limited only if the pod is, or every container, including init containers."""
+    """Return the pod cgroup's values. A limit needs a pod-level limit, or limits on all containers including init."""
     spec = pod["spec"]
     members = [*spec["containers"], *spec.get("initContainers", ())]
 
@@ -106,7 +106,7 @@ def pod_limits(pod: Mapping[str, Any]) -> Limits:
 
 
 def sandbox_limits(pod: Mapping[str, Any]) -> Limits:
-    """The sum of what the containers have, without the overhead. Runtimes such as Kata size a virtual machine by it."""
+    """Sum the containers' resources, without the overhead. Runtimes such as Kata size their VM by this sum."""
     spec = {key: value for key, value in pod["spec"].items() if key != "overhead"}
     limits = pod_total(spec, "limits")
     return _limits(pod_total(spec, "requests")["cpu"], limits["cpu"], limits["memory"])
@@ -148,7 +148,7 @@ def oom_score(pod: Mapping[str, Any], container: Mapping[str, Any], memory_capac
 
 
 def _memory_share(spec: Mapping[str, Any]) -> int:
-    """Each container's part of the pod-level memory request that no container has requested, in bytes."""
+    """Return each container's equal share of the pod-level memory request that no container claims, in bytes."""
     request = whole(_amount(spec, "requests", "memory"))
     if not request:
         return 0

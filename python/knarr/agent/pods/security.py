@@ -49,7 +49,7 @@ def sysctls(pod: Mapping[str, Any]) -> dict[str, str]:
 
 
 def seccomp(profile: Mapping[str, Any] | None) -> str:
-    """Unconfined is Kubernetes' default if no profile is set."""
+    """Convert a seccompProfile for the runtime. The default is Unconfined, as in Kubernetes."""
     kind = (profile or {}).get("type", "Unconfined")
     if kind == "Localhost":
         return f"Localhost:/var/lib/kubelet/seccomp/{(profile or {}).get('localhostProfile', '')}"
@@ -57,7 +57,7 @@ def seccomp(profile: Mapping[str, Any] | None) -> str:
 
 
 def apparmor(pod: Mapping[str, Any], container: Mapping[str, Any]) -> str:
-    """The container's own profile, else that of its annotation, else the pod's; "" leaves it to the runtime."""
+    """Return the AppArmor profile of the container, its annotation or the pod, in this order; "" for the default."""
     annotation = (pod["metadata"].get("annotations") or {}).get(APPARMOR_ANNOTATION + container["name"], "")
     if annotation.startswith("localhost/"):
         annotated = f"Localhost:{annotation.removeprefix('localhost/')}"
@@ -105,7 +105,7 @@ def sandbox_security(pod: Mapping[str, Any]) -> Security:
 
 
 def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], image: Image | None) -> Security:
-    """`image` provides the default user, if it is known. Raises ConfigError if runAsNonRoot is violated."""
+    """Merge the pod's and container's security contexts and the image's user. Raises ConfigError for runAsNonRoot."""
     shared = pod["spec"].get("securityContext") or {}
     own = container.get("securityContext") or {}
 
@@ -144,7 +144,7 @@ def container_security(pod: Mapping[str, Any], container: Mapping[str, Any], ima
 def check_non_root(
     pod: Mapping[str, Any], container: Mapping[str, Any], wanted: bool | None, user: int | None, image: Image | None
 ) -> None:
-    """Raises ConfigError with kubelet's text."""
+    """Enforce runAsNonRoot. Raises ConfigError with kubelet's message."""
     if not wanted:
         return
     metadata = pod["metadata"]

@@ -23,7 +23,7 @@ OOM_KILLED = "OOMKilled"
 FINAL_PHASES = ("Succeeded", "Failed")
 EPOCH = "1970-01-01T00:00:00Z"
 MESSAGES_BYTES_MAX = 12 << 10
-"""The termination messages of a pod; each container has an equal share."""
+"""The size limit of a pod's termination messages together. Each container gets an equal share."""
 
 
 @dataclass(frozen=True)
@@ -158,7 +158,7 @@ def container_status(
     restarts = should_restart(pod, container, newest)
     has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
     restarts = restarts or (has_failed and spec.get("restartPolicy") != "Never" and not is_deleting(pod))
-    # It restarts despite its policy. The API server would not let it leave the state `terminated`.
+    # Show a container that restarts despite its policy as waiting: the API would not let it leave `terminated`.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_hooked or _is_restarting(pod, name, observed))
     )
@@ -182,7 +182,7 @@ def container_status(
 
 
 def _is_restarting(pod: Mapping[str, Any], name: str, observed: ObservedState) -> bool:
-    """Whether it was killed for a restart that can still happen."""
+    """Whether the container was killed for a restart that can still happen."""
     return name in observed.restarting and not (is_deleting(pod) or observed.rejection is not None or observed.cleaned)
 
 
@@ -213,7 +213,7 @@ def _set_readiness(
 def phase(
     pod: Mapping[str, Any], init: Sequence[Mapping[str, Any]], main: Sequence[Mapping[str, Any]], terminal: bool
 ) -> str:
-    """terminal: nothing is running, and nothing will be started."""
+    """Compute the pod's phase. terminal: nothing is running, and nothing will be started."""
     spec = pod["spec"]
     policy = spec.get("restartPolicy", "Always")
     pending_init = pending_sidecars = failed_init = 0
@@ -346,7 +346,7 @@ def is_own(condition: Mapping[str, Any]) -> bool:
 def merge_conditions(
     old: Sequence[Mapping[str, Any]], new: Sequence[dict[str, Any]], now: str, generation: int | None
 ) -> list[dict[str, Any]]:
-    """Transition times change only with the status. Conditions of others are kept."""
+    """Merge the node's conditions with other writers'. A transition time changes only when the status does."""
     before = {c["type"]: c for c in old}
     merged = []
     for condition in new:
@@ -366,13 +366,13 @@ def merge_conditions(
 
 
 def _terminate_waiting(pod: Mapping[str, Any], init: Sequence[dict[str, Any]], main: Sequence[dict[str, Any]]) -> None:
-    """In a pod that has ended, the containers whose turn had come no longer wait. Source:
+    """In a pod that has ended, mark the containers that were due to run as terminated. Source:
     pkg/kubelet/status/status_manager.go, TerminatePod."""
 
     def has_run(status: Mapping[str, Any]) -> bool:
         return _has_begun(status) or "terminated" in status["lastState"]
 
-    if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # its exit code says nothing about its start
+    if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # A sidecar's exit code does not show if it started.
         before = (pod.get("status") or {}).get("conditions") or ()
         initialized = any(each["type"] == "Initialized" and each["status"] == "True" for each in before)
     else:
@@ -405,7 +405,7 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
     terminal = (is_deleting(pod) or rejection is not None) and not observed.any_running()
     which = phase(pod, init, main, terminal)
     if which in FINAL_PHASES and any(_is_restarting(pod, entry["name"], observed) for entry in main):
-        # It was stopped for a restart, so its exit code does not end the pod.
+        # A container was stopped for a restart, so its exit code does not end the pod.
         which = "Running"
     if old.get("phase") in FINAL_PHASES:
         # A pod that has ended keeps its phase, even if its records are gone.
@@ -449,7 +449,7 @@ def pod_status(pod: Mapping[str, Any], observed: ObservedState, host: Host, now:
         status["podIP"], status["podIPs"] = old["podIP"], old.get("podIPs") or [{"ip": old["podIP"]}]
     status["startTime"] = old.get("startTime") or stamp
     if which == "Failed" and not observed.containers and not observed.sandboxes and not old.get("containerStatuses"):
-        # It was rejected, perhaps by an earlier run of the agent. A waiting container would hide the reason.
+        # The pod was rejected, perhaps by an earlier agent. Omit container statuses, which would hide the reason.
         status["qosClass"] = qos_class(pod)
         status["conditions"] = [c for c in status["conditions"] if c["type"] not in OWNED_CONDITIONS]
         return {k: v for k, v in status.items() if v and k not in ("podIP", "podIPs", "hostIP", "hostIPs")}

@@ -96,8 +96,8 @@ def is_urgent(old: Mapping[str, Any], new: Mapping[str, Any]) -> bool:
 
 
 class Reporter:
-    """The status of one pod. New statuses are compared with what was sent, not with what the server returned. The
-    server's form may differ permanently (a quantity, a null), and comparing with it would never end. Changes by others
+    """Sends one pod's status. New statuses are compared with what was sent, not with what the server returned. The
+    server may normalize values (a quantity, a null), which would cause endless patches. Changes by others
     are detected by `owned_fields`.
 
     `offer` sets a new status. `on_update` takes the API's object; if a controller changed the pod's status because
@@ -215,7 +215,7 @@ class Reporter:
         return await self._client.patch(PODS, self._name, body, self._namespace, type="strategic", subresource="status")
 
     async def delete(self) -> None:
-        """The last write: delete the object, if it is still the same one. Repeats until the server has responded."""
+        """Delete the Pod object if it still has this uid. Retries until the server responds."""
         backoff = Backoff(0.1, 10.0)
         while True:
             try:

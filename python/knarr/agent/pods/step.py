@@ -47,7 +47,7 @@ class CreateSandbox:
 
 @dataclass(frozen=True)
 class StopSandbox:
-    """Also stops its running containers."""
+    """Stop a sandbox and its running containers."""
 
     id: str
 
@@ -124,7 +124,7 @@ class _Plan:
 
 
 def grace_seconds(pod: Mapping[str, Any]) -> int:
-    """The grace period for the end of the pod."""
+    """Return the pod's termination grace period."""
     metadata = pod["metadata"]
     value = metadata.get("deletionGracePeriodSeconds") if is_deleting(pod) else None
     if value is None:
@@ -133,7 +133,7 @@ def grace_seconds(pod: Mapping[str, Any]) -> int:
 
 
 def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decision:
-    """`now` is the Unix time."""
+    """Decide the pod's next actions. `now` is the Unix time."""
     if is_deleting(pod) or observed.gone or observed.rejection is not None:
         return _end(pod, observed)
     status = pod.get("status") or {}
@@ -152,7 +152,7 @@ def step(pod: Mapping[str, Any], observed: ObservedState, now: float) -> Decisio
 
 
 def _kill(pod: Mapping[str, Any], alive: Sequence[tuple[str, Container]], grace: int) -> tuple[KillContainer, ...]:
-    """All share one grace period. A sidecar is held while a main container or a later sidecar runs."""
+    """Plan kills with one shared grace period. A sidecar's kill waits for main containers and later sidecars."""
     if not alive:
         return ()
     sidecars = [c["name"] for c in pod["spec"].get("initContainers", ()) if is_sidecar(c)]
@@ -187,7 +187,7 @@ def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: floa
     spec = pod["spec"]
     newest = observed.sandboxes[0] if observed.sandboxes else None
     usable = newest is not None and newest.ready and (bool(newest.ips) or bool(spec.get("hostNetwork")))
-    # If a container has outlived its sandbox, its address is no longer the pod's.
+    # Kill containers that have outlived their sandbox: their address is no longer the pod's.
     strays = [
         (n, c) for n, c in observed.all_running() if newest is None or not usable or not _is_in_sandbox(newest, c)
     ]
@@ -195,7 +195,7 @@ def _run(pod: Mapping[str, Any], observed: ObservedState, now: float, wake: floa
         return Decision(kills, wake_at=wake)
     stale = [s for s in observed.sandboxes if s.ready and (s is not newest or not usable)]
     if not usable:
-        # Their host ports would hide those of the next sandbox.
+        # Stop dead sandboxes too, or their host ports would shadow those of the next sandbox.
         stale += [s for s in observed.sandboxes if s.id in observed.dead]
     if stale:
         return Decision(tuple(StopSandbox(s.id) for s in stale), wake_at=wake)
@@ -370,7 +370,7 @@ def _plan_start(
 
 
 def _prune(observed: ObservedState) -> list[Action]:
-    """Obsolete records: all but the newest two of each container, and old sandboxes without containers."""
+    """Plan the removal of all but the newest two runs of each container, and of old sandboxes without containers."""
     actions: list[Action] = []
     used: set[str] = set()
     for found in observed.containers.values():

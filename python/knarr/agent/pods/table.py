@@ -23,7 +23,7 @@ class ParkedPod:
 
 
 class PodTable:
-    """All keys are pod uids."""
+    """The node's pods, by uid."""
 
     def __init__(self) -> None:
         self.workers: dict[str, PodWorker] = {}

@@ -38,7 +38,7 @@ log = logging.getLogger(__name__)
 
 USAGE_PERIOD_SECONDS = 10.0
 BATCH_ACTIONS, BATCH_SECONDS_PER_ACTION = 8, 0.004
-"""A decision reads all containers. With more running actions than this, their completions are handled in batches."""
+"""Above this many running actions, completions are batched, because each decision reads all containers."""
 SHARE_RETRY_SECONDS = 5.0
 EVICTION_GRACE_SECONDS = 1
 VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST = 0.5, 30.0
@@ -103,7 +103,7 @@ class PodWorker(PodActions):
         self._latch.set()
 
     def _reset_backoffs(self, before: Mapping[str, Any]) -> None:
-        """A container with a new image does not wait for the failures of the old one."""
+        """Reset the back-off of each container whose image has changed."""
         images = {c["name"]: c.get("image") for c in every_container(before)}
         for container in every_container(self.pod):
             if container.get("image") != images.get(name := container["name"]):
@@ -116,7 +116,7 @@ class PodWorker(PodActions):
         self._volumes_due = 0.0
 
     def on_deleted(self) -> None:
-        """The object is no longer in the API."""
+        """Record that the Pod object was deleted from the API."""
         self._gone = True
         self._latch.set()
 
@@ -134,7 +134,7 @@ class PodWorker(PodActions):
     async def shut_down(self, grace_max: int) -> None:
         """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
         running = {c.id for c in self.containers.values() if c.state is ContainerState.RUNNING}
-        # A container that always restarts does so whatever its exit code is.
+        # restartPolicy Always needs no record, because it ignores exit codes.
         if running and self.pod["spec"].get("restartPolicy", "Always") != "Always":
             self._interrupted |= running
             try:
@@ -214,7 +214,7 @@ class PodWorker(PodActions):
         """Decide, report and start the actions. Returns when to do so again, in wall seconds."""
         self._shared.logs.observe(self.pod, self.containers.values())
         if self._unread_messages():
-            # A container's end is reported once, and the cleanup removes its files.
+            # Read termination messages first: an exit is reported only once, and the cleanup removes the files.
             self._spawn_once("messages", "", self._read_messages)
             return math.inf
         wake = min(self._sync_limits(now), self._sync_resize(now), self._sync_volumes(now))
@@ -235,12 +235,12 @@ class PodWorker(PodActions):
 
     def _dead_sandboxes(self) -> frozenset[str]:
         if ("sandbox", "") in self._running_actions:
-            return frozenset()  # the runtime may list the new one before it is ready
+            return frozenset()  # The runtime may list the new sandbox before it is ready.
         return frozenset(s.id for s in self.sandboxes.values() if not s.ready) - self._stopped_sandboxes
 
     def _probe_states(self) -> dict[str, ProbeState]:
         if self._shutdown_grace is not None:
-            # Services stop sending new connections during the grace period, as they do for a deleted pod.
+            # Report not ready, so that Services stop sending new connections during the grace period.
             return dict.fromkeys(self.containers, ProbeState(ready=False))
         return {cid: probes.state for cid, probes in self._probes()}
 
@@ -287,7 +287,7 @@ class PodWorker(PodActions):
         observed = replace(observed, failures={**observed.failures, **decision.waiting})
         pod = {**self.pod, "status": self._status}
         if self._is_blocked():
-            # An entry for each container might not fit into the object.
+            # Omit the container statuses, which might not fit into the object.
             phase = "Failed" if self._is_ending() else "Pending"
             self._status = {**self._status, "phase": phase, "reason": limits.REASON, "message": self._beyond_limit}
         else:
@@ -303,7 +303,7 @@ class PodWorker(PodActions):
         return bool(self.sandboxes or self._status.get("startTime"))
 
     def _is_blocked(self) -> bool:
-        """A pod that has started may be older than a limit, so limits block only its new ephemeral containers."""
+        """Whether a limit blocks the whole pod. In a started pod, limits block only new ephemeral containers."""
         return bool(self._beyond_limit) and not self.has_started()
 
     def _is_ending(self) -> bool:
@@ -349,7 +349,7 @@ class PodWorker(PodActions):
         if self._is_ending() or self._is_blocked():
             return math.inf
         if ("volumes", "") in self._running_actions:
-            return math.inf  # its end wakes the worker
+            return math.inf  # The running setup wakes the worker when it ends.
         if now < self._volumes_due:
             return self._volumes_due
         self._volumes_due = math.inf
@@ -370,7 +370,7 @@ class PodWorker(PodActions):
         errors = await self._volumes.setup(unused_volumes(self.pod))
         self._outdated_volumes = set(errors)
         if not errors:
-            # After an error, the back-off decides instead. An overdue renewal would retry at once.
+            # Schedule the renewal only on success. After an error, an overdue renewal would bypass the back-off.
             self._volumes_due = min(self._volumes_due, self._volumes.renew_at())
         for name, message in errors.items():
             if self._volume_errors is None or self._volume_errors.get(name) != message:

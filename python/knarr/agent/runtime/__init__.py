@@ -116,7 +116,7 @@ class Limits:
 
 @dataclass(frozen=True)
 class SELinuxLabel:
-    """The runtime chooses the parts that are empty."""
+    """An SELinux label. The runtime fills in the empty parts."""
 
     user: str = ""
     role: str = ""
@@ -148,7 +148,7 @@ class Security:
 
 @dataclass(frozen=True)
 class Mount:
-    """propagation: "None", "HostToContainer" or "Bidirectional"."""
+    """A host path mounted into a container. propagation: "None", "HostToContainer" or "Bidirectional"."""
 
     container_path: str
     host_path: str
@@ -161,7 +161,7 @@ class Mount:
 
 @dataclass(frozen=True)
 class Device:
-    """permissions: those of "r" (read), "w" (write) and "m" (mknod) that the container has."""
+    """A host device in a container. permissions: any of "r" (read), "w" (write) and "m" (mknod)."""
 
     container_path: str
     host_path: str
@@ -199,7 +199,7 @@ class SandboxSpec:
 )  # fmt: skip
 @dataclass(frozen=True)
 class ContainerSpec:
-    """role: an init container is expected to end before others begin, a sidecar to outlive them."""
+    """The request for a container. role: "init" exits before the others start, and "sidecar" outlives them."""
 
     name: str
     attempt: int
@@ -231,7 +231,7 @@ class ContainerSpec:
 
 @dataclass(frozen=True)
 class Sandbox:
-    """ips: the pod's addresses, empty for the host's network and for sandboxes that were only listed."""
+    """A sandbox as the runtime sees it. `ips` is empty with hostNetwork and in the results of list calls."""
 
     id: str
     name: str
@@ -312,7 +312,7 @@ class Filesystem:
 
 
 class Runtime(Protocol):
-    """Every call raises RuntimeCallError. Stopping or removing something that does not exist succeeds."""
+    """A container runtime. Any call may raise RuntimeCallError. Stopping or removing a missing object succeeds."""
 
     async def info(self) -> RuntimeInfo: ...
     async def run_sandbox(self, spec: SandboxSpec) -> str: ...

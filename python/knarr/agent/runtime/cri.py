@@ -47,7 +47,7 @@ CALL_SECONDS = 120.0
 """The timeout of all calls except pulls and stops, like kubelet's --runtime-request-timeout."""
 INFO_SECONDS = 30.0
 PULL_SECONDS = 4 * 3600.0
-"""The CRI reports no progress of a pull. containerd 1.7 and later end a stalled one themselves."""
+"""The total timeout of a pull, since the CRI reports no progress. containerd 1.7 and later abort stalled pulls."""
 
 _STATES = {
     pb.CONTAINER_CREATED: ContainerState.CREATED,
@@ -79,7 +79,7 @@ class CriRuntime:
         return await self._runtime.call(method, request, timeout_seconds)
 
     async def _list(self, method: str, field: str, labels: Mapping[str, str] | None) -> AsyncIterator[Any]:
-        """A response has at most 16 MiB, which the annotations of 64 pods can fill. Then each pod is listed alone."""
+        """List records, pod by pod if the response exceeds 16 MiB. The annotations of 64 pods can reach that."""
 
         async def items(selector: Mapping[str, str]) -> Any:
             request = getattr(pb, f"{method}Request")(filter={"label_selector": selector})
@@ -116,7 +116,7 @@ class CriRuntime:
         )
 
     async def _cgroup_driver(self, settings: Mapping[str, Any]) -> CgroupDriver:
-        """containerd has RuntimeConfig only since 2.0. Before that, its verbose status shows its configuration."""
+        """Get the cgroup driver from RuntimeConfig or, before containerd 2.0, from the verbose status."""
         if self._driver is None:
             try:
                 config = await self._call("RuntimeConfig", pb.RuntimeConfigRequest(), INFO_SECONDS)
@@ -137,7 +137,7 @@ class CriRuntime:
         return str((await self._call("RunPodSandbox", request, 240.0)).pod_sandbox_id)
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
-        """If a mount hides the pod's network namespace, remove that first."""
+        """Stop a sandbox. If a mount hides its network namespace, remove the namespace's file and retry."""
         request = pb.StopPodSandboxRequest(pod_sandbox_id=sandbox_id)
         try:
             await self._call_ignoring_not_found("StopPodSandbox", request)
@@ -309,7 +309,7 @@ class CriRuntime:
     # Events
 
     async def events(self) -> AsyncIterator[str]:
-        """Use containerd's own event service if there is one, because its CRI has no events up to 1.6."""
+        """Yield the ids of exited containers. Prefers containerd's own events, because its CRI has none up to 1.6."""
         filters = ['topic=="/tasks/exit",namespace==k8s.io', 'topic=="/tasks/oom",namespace==k8s.io']
         request = events_pb2.SubscribeRequest(filters=filters)
         try:
@@ -462,7 +462,7 @@ def container_config(spec: ContainerSpec) -> Any:
         command=spec.command,
         args=spec.args,
         working_dir=spec.working_dir,
-        envs=({"key": k, "value": v} for k, v in spec.env),  # a message of its own would take 1 KB for each
+        envs=({"key": k, "value": v} for k, v in spec.env),  # dicts, because each KeyValue object would take 1 KB
         mounts=[
             pb.Mount(
                 container_path=m.container_path,

@@ -25,7 +25,7 @@ READ_SECONDS = 5.0
 
 class ExecClient:
     def __init__(self, endpoint: str) -> None:
-        # With bandwidth probing, gRPC would widen the window of every stream to megabytes.
+        # Disable bandwidth probing, which would widen the window of every stream to megabytes.
         self._channel = unix_channel(endpoint, ("grpc.http2.bdp_probe", 0))
         self._method: Any = self._channel.unary_stream("/runtime.v1.RuntimeService/ExecSync")
         self._reads = FairSlots(size=1, share=1)

@@ -11,7 +11,7 @@ from . import RuntimeCallError
 
 
 def translate(error: grpc.aio.AioRpcError) -> RuntimeCallError:
-    """Kubernetes prints gRPC errors as `rpc error: code = C desc = D`, or only D; users know both forms."""
+    """Convert a gRPC error, keeping both forms that Kubernetes prints: `rpc error: code = C desc = D`, and D."""
     code = error.code()
     return RuntimeCallError(
         f"rpc error: code = {code_name(error)} desc = {error.details()}",

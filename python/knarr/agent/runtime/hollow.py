@@ -46,7 +46,7 @@ CPU_USED, MEMORY_USED = Fraction(1, 1000), Fraction(8 << 20)
 
 
 class HollowRuntime:
-    """cluster_cidr: the range of the pods' addresses, which are not reachable.
+    """Simulates containers. cluster_cidr: the range of the pods' addresses, which are not reachable.
     node: its name selects the first address, so that nodes rarely overlap.
     annotations: returns a pod's current annotations by uid, or None."""
 

@@ -23,9 +23,9 @@ from knarr.client.resources import SUBJECT_ACCESS_REVIEWS, TOKEN_REVIEWS
 TOKEN_SECONDS = 120.0
 ALLOWED_SECONDS, REFUSED_SECONDS = 300.0, 30.0
 ANSWERS_MAX = 1024
-"""Cached answers; the oldest is dropped first."""
+"""The limit of cached review results. The oldest is evicted first."""
 REVIEWS_MAX = 8
-"""Reviews in progress. They count against the node's own limits at the API, like its Lease."""
+"""The limit of concurrent reviews. They share the node's API limits with its Lease renewals."""
 ANONYMOUS = "system:anonymous"
 """The user of a client without a certificate."""
 _VERBS = {"POST": "create", "GET": "get", "PUT": "update", "PATCH": "patch", "DELETE": "delete"}

@@ -54,12 +54,12 @@ class Bridge:
             answer = handling.result()
             await self._send(call, answer)
         except Exception:
-            if answer is None:  # the failed task keeps the call, so its client would wait
+            if answer is None:  # Respond, or the client would hang: the failed task still references the call.
                 call.respond(500, _TEXT, b"Internal Server Error\n")
             raise
         finally:
             handling.cancel()
-            if not isinstance(answer, Upgrade):  # a session goes on in the core, which closes its call
+            if not isinstance(answer, Upgrade):  # An upgraded session continues in the core, which closes the call.
                 self._streams.release(call)
 
     async def _handle(self, call: Any) -> Response | StreamResponse | Upgrade:
@@ -112,7 +112,7 @@ class NodeApi:
         self._tasks = TaskSet("node-certificate")
 
     def start(self, health: TaskHealth | None = None) -> None:
-        """Raises AgentError when the port is taken or a file cannot be read."""
+        """Start listening. Raises AgentError if the port is taken or a file cannot be read."""
         config = self._config
         if not config.port or config.tls_cert is None or config.tls_key is None or config.client_ca is None:
             return
@@ -130,13 +130,13 @@ class NodeApi:
         self._tasks.supervise("node-certificate", renew, critical=False, health=health)
 
     def reload(self) -> None:
-        """Use the certificate and the clients' CA that the files have now. Raises OSError, ValueError."""
+        """Reload the certificate and the client CA from their files. Raises OSError, ValueError."""
         self._access.forget_tokens()
         if self._server is not None:
             self._server.reload_certificate()
 
     def revoke(self, host: str, valid_from: int) -> None:
-        """Reject the certificates of a host that joined before that time."""
+        """Reject the host's certificates from a join before `valid_from`."""
         self._access.forget_tokens()
         if self._server is not None:
             self._server.revoke(host, valid_from)

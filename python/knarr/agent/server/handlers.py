@@ -1,4 +1,4 @@
-"""The node's HTTPS API, as a kubelet has it on port 10250. These are plain functions, which know nothing about
+"""The node's HTTPS API, as a kubelet has it on port 10250. The handlers know nothing about
 sockets or TLS.
 
 | path | answer |
@@ -76,7 +76,7 @@ class Upgrade:
 
 
 class PodView(Protocol):
-    """The part of a pod's worker that is shown here."""
+    """The part of a pod's worker that the handlers read."""
 
     pod: dict[str, Any]
     sandboxes: dict[str, Sandbox]
@@ -84,14 +84,14 @@ class PodView(Protocol):
 
     @property
     def probe_counts(self) -> Mapping[tuple[str, str, str], int]:
-        """By container, kind of probe and result."""
+        """The number of probe runs, by container, kind of probe and result."""
         ...
 
     async def volume_statistics(self) -> list[dict[str, Any]]: ...
 
 
 class Handlers:
-    """`own_metrics` renders /metrics without the volumes. `load_pod` finds a pod that has no worker."""
+    """Routes requests. `own_metrics` renders /metrics without the volumes. `load_pod` loads a parked pod."""
 
     def __init__(
         self,
@@ -121,9 +121,9 @@ class Handlers:
         self.export: Callable[[str], Awaitable[AsyncIterator[bytes]]] | None = None  # set while images.sync runs
 
     async def handle(self, method: str, path: str, query: Query) -> Response | StreamResponse | Upgrade:
-        """An invalid request gets an error response, and never raises."""
+        """Handle a request. An invalid request gets an error response instead of raising."""
         parts = segments(path)
-        # The method has decided which verb was authorized, so `delete` must not read pods or run commands.
+        # Authorization went by the method, so reject others: the verb `delete` must not read pods or run commands.
         if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
             return _text(405, "405: Method Not Allowed")
         try:
@@ -220,7 +220,7 @@ class Handlers:
         return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
     async def _remove_volume(self, name: str) -> Response:
-        """The Node must have the provisioner's annotation, because many monitoring tools may use `nodes/proxy`."""
+        """Remove a volume only if the provisioner has released it, since many monitoring tools have `nodes/proxy`."""
         volumes = self._volumes
         if "/" in name or "\0" in name or name in ("", ".", ".."):
             raise ValueError(f"not a volume name: {name}")
@@ -242,7 +242,7 @@ class Handlers:
         found = [view for view in self._pods() if matches(view)]
         if not found:
             raise LookupError("pod does not exist")
-        # A deleted pod may still be terminating when a newer one has its name.
+        # Take the newest pod: an older one with the same name may still be terminating.
         return max(reversed(found), key=lambda view: str(view.pod["metadata"].get("creationTimestamp")))
 
     def _container(self, view: PodView, name: str, previous: bool = False) -> Container:
@@ -337,7 +337,7 @@ class Handlers:
         return await asyncio.to_thread(_add_cgroup_counters, self.cgroups, found, details)
 
     def _node(self, pods: Sequence[PodUsage]) -> NodeUsage:
-        """A hollow node uses what its pods do: others share the machine."""
+        """Return the node's usage. A hollow node shares its machine, so it reports the sum of its pods."""
         machine, facts = self._machine(), self._facts()
         return NodeUsage(
             name=facts.name,

@@ -41,7 +41,7 @@ async def read(file: BinaryIO) -> AsyncIterator[bytes]:
 def _listing(directory: int) -> bytes:
     with os.scandir(tree.descriptor_path(directory)) as entries:
         names = sorted(os.fsencode(each.name) + b"/" * each.is_dir(follow_symlinks=False) for each in entries)
-    import html  # its table of entities takes half a megabyte
+    import html  # Imported lazily: its table of entities takes half a megabyte.
 
     links = (f'<a href="{quote(name)}">{html.escape(name.decode(errors="replace"))}</a>\n' for name in names)
     return f"<pre>\n{''.join(links)}</pre>\n".encode()

@@ -33,9 +33,9 @@ BLOCK_BYTES = 64 << 10
 FOLLOW_SECONDS = 0.1
 """How often a followed file is checked, with a stat(2)."""
 CHECKS_PER_SECOND_MAX = 500
-"""The limit applies to all followed files of a namespace together."""
+"""The limit of stat(2) calls for all followed files of a namespace together."""
 SETTLE_SECONDS = 2.0
-"""containerd writes what it has buffered to the old file after it has opened the new one. The store waits as long."""
+"""How long containerd may still flush to a rotated file after reopening the log. The log store waits equally long."""
 _FRACTION_DIGITS = 9
 _STAMP = "%Y%m%d-%H%M%S"
 
@@ -75,12 +75,12 @@ class LogOptions:
 
 
 def format_cri_time(wall: float) -> str:
-    """Wall seconds in the format of the CRI, in UTC. Such texts can be compared like times."""
+    """Format a Unix time as the CRI does, in UTC. The results sort chronologically."""
     return format_nanoseconds(round(wall * 1e9))
 
 
 def _utc(stamp: bytes) -> str:
-    """A line's time in that format; other time zones are converted."""
+    """Normalize a line's timestamp to the format of `format_cri_time`."""
     text = stamp.decode(errors="replace")
     if text.endswith("Z"):
         head, dot, fraction = text[:-1].partition(".")
@@ -154,7 +154,7 @@ class _LineFilter:
         self.rest = b""
 
     def read(self, file: BinaryIO, size: int) -> bytes | None:
-        """The response for the next bytes of the file; None at its end. Blocks."""
+        """Read up to `size` bytes and return their formatted lines, or None at the end of the file. Blocks."""
         block = file.read(size)
         if not block:
             return None
@@ -228,7 +228,7 @@ async def read(
 
 
 def _open_if_rotated(path: Path, file: BinaryIO) -> BinaryIO | None:
-    """The file that has this name now, if it is a different one (after a rotation)."""
+    """Open the new log if `file` has been rotated; otherwise return None."""
     try:
         if os.stat(path).st_ino == os.fstat(file.fileno()).st_ino:
             return None
@@ -249,10 +249,10 @@ def rotate(path: Path, max_files: int, now: float) -> None:
         if not rotated.name.endswith(".gz"):
             _compress(rotated)
     kept = sorted(path.parent.glob(f"{path.name}.*"))
-    # The log itself and the one just renamed count as well.
+    # Subtract two for the new log and the file that is renamed below.
     for old in kept[: max(len(kept) - (max_files - 2), 0)]:
         old.unlink()
-    # The names keep the order of the files, even after the clock was set back.
+    # Keep the timestamps in the names increasing, even if the clock was set back.
     stamp = time.strftime(_STAMP, time.gmtime(max([now, *(at + 1 for at in _rotation_times(kept))])))
     path.rename(path.with_name(f"{path.name}.{stamp}"))
 

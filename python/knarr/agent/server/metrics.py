@@ -70,7 +70,7 @@ class PodUsage:
 
 @dataclass(frozen=True)
 class NodeUsage:
-    """Sizes are in bytes, and times in nanoseconds since the epoch."""
+    """The node's resource usage. Sizes are in bytes, and times in nanoseconds since the epoch."""
 
     name: str
     at: int
@@ -116,7 +116,7 @@ def resource(node: NodeUsage, pods: Sequence[PodUsage]) -> list[Family]:
 
 
 def scrape_error(*, failed: bool) -> Family:
-    """After a failure, /metrics/resource has nothing else."""
+    """Return the scrape error gauge. After a failure it is the only metric in /metrics/resource."""
     return gauge("resource_scrape_error", "1 if container metrics could not be read, else 0", int(failed))
 
 
@@ -192,7 +192,7 @@ def cadvisor(node: NodeUsage, pods: Sequence[PodUsage], disks: Mapping[str, Disk
 
 
 def probes(counts: Mapping[tuple[tuple[str, str], ...], int]) -> list[Family]:
-    """/metrics/probes. counts: by labels."""
+    """Build /metrics/probes from the number of probe runs for each label set."""
     samples = [Sample(dict(labels), count) for labels, count in sorted(counts.items())]
     words = "Cumulative number of a liveness, readiness or startup probe for a container by result"
     return [Family("prober_probe_total", "counter", words, samples)]
@@ -228,7 +228,7 @@ def volumes(by_pod: Mapping[str, Sequence[Mapping[str, Any]]]) -> list[Family]:
 
 
 def summary(node: NodeUsage, pods: Sequence[PodUsage]) -> dict[str, Any]:
-    """/stats/summary."""
+    """Build the response of /stats/summary."""
     now = timestamp(node.at)
     return {
         "node": {

@@ -26,7 +26,7 @@ _RENEWAL_ERRORS: Final = (
 
 
 def render(config: AgentConfig, table: PodTable, events_dropped: int, logs: Mapping[str, float]) -> str:
-    """logs: the metrics of the log store, by their names with labels."""
+    """Render /metrics. logs: the log store's values, by series name with labels."""
     dropped = [Sample({}, events_dropped)]
     families = [
         process_metrics.build_info(process_metrics.version(LEVEL.removeprefix("v"))),

@@ -14,7 +14,7 @@ NAMESPACE_STREAMS_MAX: Final = 512
 """This allows more than four streams for each pod of a full node."""
 STREAMS_MAX: Final = 2048
 NAMESPACE_STREAMS_MIN: Final = 16
-"""A namespace gets these even if the node has reached its limit."""
+"""Each namespace is guaranteed this many streams, even if the node has reached its limit."""
 _POD_PATHS: Final = ("containerLogs", "exec", "attach", "portForward")
 
 
@@ -24,7 +24,7 @@ class Stream(Hashable, Protocol):
 
 
 def pod_namespace(path: str) -> str:
-    """Empty for a path that is not about one pod."""
+    """Return the namespace in a request path, or "" if the path is not about a pod."""
     parts = segments(path)
     return parts[1] if len(parts) > 1 and parts[0] in _POD_PATHS else ""
 
@@ -42,7 +42,7 @@ class StreamShares:
         self._namespaces: dict[Stream, str] = {}
 
     def admit(self, namespace: str, stream: Stream) -> bool:
-        """Count a stream until it is closed or released, if it fits."""
+        """Return whether the stream fits its namespace's share. If so, it counts until it is closed or released."""
         for ended in [each for each in self._namespaces if each.closed]:
             self.release(ended)
         if fits := self._amounts.request(namespace, stream, 1):

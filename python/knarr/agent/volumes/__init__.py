@@ -55,7 +55,7 @@ class MountLost(ConfigError):
 
 
 def create_volume(volume: Mapping[str, Any], context: Context) -> Volume | FilesVolume:
-    """Raises VolumeError for an unsupported volume type."""
+    """Create the object for a volume's type. Raises VolumeError if the type is unsupported."""
     name = volume["name"]
     for kind in PLUGINS:
         if kind in volume:
@@ -127,7 +127,7 @@ class PodVolumes:
                             await self.disk.run(made.setup)
             except (VolumeError, ConfigError, OSError, ValueError) as error:  # ValueError: a null byte in a path
                 if isinstance(failed := self._volumes.get(name), FilesVolume) and failed.has_files():
-                    self._ready.add(name)  # An earlier run of the agent wrote them, perhaps under other limits.
+                    self._ready.add(name)  # Use the files of an earlier agent, which may have had other limits.
                 return str(error)
             self._ready.add(name)
             return None
@@ -155,7 +155,7 @@ class PodVolumes:
             self._pools.file_bytes.set(*self._holder(name), 0)
 
     async def teardown(self) -> None:
-        """Unmount and remove the pod's directory, after the work that has begun there. Raises OSError."""
+        """Wait for pending disk work, then unmount and remove the pod's directory. Raises OSError."""
         with measure.operation("volume_unmount", lambda: [plugin for plugin, is_ready in self.states() if is_ready]):
             await self._teardown()
 
@@ -271,7 +271,7 @@ class PodVolumes:
                 raise MountLost(message) from None
 
     def _root(self, name: str) -> Path:
-        """Where containers get a volume from. A hostPath propagates mounts only if the host has set it up so."""
+        """Return the host path to mount, made shared if propagation needs it. A hostPath is left as it is."""
         context, volume = self._context, self._volumes[name]
         if not context.mounts or isinstance(volume, HostPath) or name not in self._propagated:
             return volume.path

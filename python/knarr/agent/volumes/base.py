@@ -39,7 +39,7 @@ class Budget:
         self._contents: dict[Hashable, bytes] = {}
 
     def content(self, source: Hashable, make: Callable[[], bytes]) -> bytes:
-        """Files with the same source share their memory."""
+        """Return the cached content of a source, so that files with the same source share memory."""
         if source not in self._contents:
             self._contents[source] = make()
         return self._contents[source]
@@ -87,7 +87,7 @@ class Context:
     sources: Callable[[], Sources]
     token: TokenSource
     volume_of: VolumeLookup = _no_volume
-    volumes_dir: Path | None = None  # It replaces `local`, and is directly in the data directory.
+    volumes_dir: Path | None = None  # The local volumes if `local` is None; a child of the data directory.
     mounts: bool = True  # whether this process may mount
     files: bool = True  # whether files are needed at all
     warn: Callable[[str, str], None] = lambda _reason, _message: None
@@ -107,7 +107,7 @@ class Context:
         return (self.pod_dir / "containers").exists()
 
     def directory(self, plugin: str, volume: str) -> Path:
-        """This is kubelet's layout, because other tools look for volumes there."""
+        """Return a volume's directory in kubelet's layout, where other tools expect it."""
         return self.pod_dir / "volumes" / f"kubernetes.io~{plugin}" / volume
 
 
@@ -123,7 +123,7 @@ class Volume(Protocol):
         ...
 
     def setup(self) -> None:
-        """Create, update or repair it; repeating it changes nothing. Blocks. Raises VolumeError or OSError."""
+        """Create, update or repair the volume. Idempotent. Blocks. Raises VolumeError or OSError."""
         ...
 
     def renew_at(self) -> float:

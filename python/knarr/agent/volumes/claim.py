@@ -33,7 +33,7 @@ PROTECTIVE_OPTIONS = {
     *("noexec", "nosuid", "nodev", "nosymfollow", "user", "users", "owner", "group"),
     *("sync", "dirsync", "context", "fscontext", "defcontext", "rootcontext"),
 }
-"""A pod must not run without these, and runc may clear them when it mounts the directory in a container. All others
+"""These options are rejected: a pod must not run without them, and runc may clear them on a bind mount. All others
 are hints such as noatime, or options of a file system, which a bind mount ignores in Kubernetes too."""
 
 
@@ -48,7 +48,7 @@ def _has_run(status: Mapping[str, Any]) -> bool:
 
 
 class Claim:
-    """name: the name of the claim, in the pod's namespace."""
+    """A persistentVolumeClaim volume. name: the claim's name in the pod's namespace."""
 
     def __init__(self, name: str, read_only: bool, context: Context) -> None:
         self._name, self._context = name, context
@@ -119,7 +119,7 @@ class Claim:
 
     def _make_remote(self) -> CsiVolume | Nfs | None:
         name, spec = self._volume["metadata"]["name"], self._volume["spec"]
-        # A pod may name a claim twice, but it is mounted once.
+        # A pod may list a claim twice. It is mounted once, and read-only only if all uses are.
         uses = (volume.get("persistentVolumeClaim") or {} for volume in self._context.pod["spec"]["volumes"])
         read_only = self.read_only and all(use.get("readOnly") for use in uses if use.get("claimName") == self._name)
         if "csi" in spec:
@@ -154,7 +154,7 @@ class Claim:
             HostPath(self.source["hostPath"]).verify()
 
     def _find_device(self) -> None:
-        """Links such as those in /dev/disk/by-id are followed each time, because a disk may return under a new name."""
+        """Resolve the block device anew, because a link in /dev/disk/by-id may point to another name by now."""
         path = Path(self.source["local"]["path"])
         if not path.is_block_device():
             raise self._path_error(path, "is not a block device" if path.exists() else "does not exist")
@@ -183,7 +183,7 @@ class Claim:
         # Earlier releases kept no record, but a pod that has run shows that its volumes existed.
         self._find_local(was_created=_has_run(context.pod.get("status") or {}))
         if self.read_only or self._in_use:
-            return  # a reader or a second pod, such as a backup, must not change the files of a running database
+            return  # Skip fsGroup: a reader or second pod, such as a backup, must not change a live database's files.
         apply_fs_group_once(self.path.resolve(), context)
 
     def renew_at(self) -> float:

@@ -33,7 +33,7 @@ def select_files(
     budget: Budget,
     missing: str,
 ) -> dict[str, File]:
-    """All keys, or those of the source's items at their paths. encoded: the values in base64."""
+    """Return a file for each of the source's items, or for every key if it has none. encoded: base64 values."""
     chosen = {}
     for item in source.get("items") or ({"key": key, "path": key} for key in chain(texts, encoded)):
         key = item["key"]

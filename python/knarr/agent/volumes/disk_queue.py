@@ -12,7 +12,7 @@ from ..pools import threads
 T = TypeVar("T")
 
 BLOCKING_THREADS = threads(128, "volumes")
-"""These threads run calls that may hang, as on NFS. A share has one for each pod of a full node."""
+"""Threads for calls that may hang, as on NFS. A namespace's share has a thread for each pod of a full node."""
 WRITE_THREADS, SCAN_THREADS = threads(2, "volume-files"), threads(2, "disk-usage")
 """These threads write API volumes and measure directories. They are few, because they compete for the GIL."""
 

@@ -59,6 +59,6 @@ class EmptyDir:
         return math.inf
 
     def usage_limit(self) -> int | None:
-        """The kernel limits a tmpfs; a folder is limited by evicting the pod."""
+        """Return the sizeLimit that eviction enforces. It is None for a tmpfs, which the kernel limits."""
         limit = self._spec.get("sizeLimit")
         return None if limit is None or self._memory else whole(quantity(limit)) or None

@@ -19,7 +19,7 @@ MODE = 0o644
 
 
 class FilesVolume:
-    """`kind` is a key of PLUGINS, and `spec` is the volume's source of that kind."""
+    """A volume with files from API objects. `kind` is a key of PLUGINS, and `spec` is the source of that kind."""
 
     read_only, managed = True, True
 
@@ -29,7 +29,7 @@ class FilesVolume:
         self._renew_at = math.inf
 
     async def files(self, budget: Budget) -> dict[str, File]:
-        """The current content. It is not kept in memory. Raises VolumeError, ConfigError."""
+        """Compute the volume's files, without caching them. Raises VolumeError, ConfigError."""
         mode = self._spec.get("defaultMode")
         files, self._renew_at = await self._payload(MODE if mode is None else int(mode), budget)
         async with budget.computing():
@@ -38,7 +38,7 @@ class FilesVolume:
         return files
 
     def write(self, files: Mapping[str, File], reserved: Iterable[nested.Parts]) -> None:
-        """reserved: the directories that lead to nested mounts. Blocks. Raises VolumeError, OSError."""
+        """Write the files, and the `reserved` directories for nested mounts. Blocks. Raises VolumeError, OSError."""
         self._make()
         nested.reserve_directories(self.path, reserved)
         atomic.write(self.path, files, lambda version: apply_fs_group(version, self._context.fs_group, read_only=True))
@@ -56,7 +56,7 @@ class FilesVolume:
         self.path.mkdir(parents=True, exist_ok=True)
         if in_memory and not exists:
             mounts.mount_tmpfs(self.path, "mode=0755")
-        # kubelet has a tmpfs for all but ConfigMaps, and that has the sticky bit.
+        # Match kubelet's modes: all but ConfigMaps are on a tmpfs there, which has the sticky bit.
         self.path.chmod(0o777 if self._kind == "configMap" else 0o1777)
         apply_fs_group(self.path, self._context.fs_group, read_only=True)
 

@@ -25,8 +25,8 @@ _PLUGINS: Final = PLUGINS | {"emptyDir": "empty-dir", "hostPath": "host-path", "
 
 
 def plugin_name(source: Mapping[str, Any], is_registered: Callable[[str], bool]) -> str:
-    """source: a pod's volume, or the spec of a PersistentVolume. Users choose the names of drivers, so only those that
-    run on this node become labels."""
+    """Return the metric label for a pod's volume or a PersistentVolume's spec. Users can name any CSI driver, so only
+    drivers that are registered on this node appear in the label."""
     if "csi" in source:
         driver = source["csi"].get("driver", "")
         return f"kubernetes.io/csi:{driver}" if is_registered(driver) else "kubernetes.io/csi"
@@ -51,7 +51,7 @@ def operation(name: str, plugins: Callable[[], Iterable[str]]) -> Iterator[None]
 
 
 class FilesystemUsage:
-    """Measures the file system of one volume. If that hangs, as NFS can, it blocks one thread and no scrape."""
+    """Measures a volume's file system. A hanging call, as on NFS, blocks only one thread and never a scrape."""
 
     def __init__(self) -> None:
         self._running: asyncio.Future[dict[str, int]] | None = None

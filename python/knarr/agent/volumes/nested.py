@@ -39,8 +39,8 @@ def directories(pod: Mapping[str, Any]) -> dict[str, set[Parts]]:
 
 
 def reserve_directories(volume: Path, reserved: Iterable[Parts]) -> None:
-    """Create these before the volume's files. They are then outside of the versions that an update removes; the kernel
-    would detach a mount with them. Raises OSError."""
+    """Create the directories for nested mounts before the volume's files. This keeps them out of the versioned
+    directories, whose removal would detach the mounts. Raises OSError."""
     for parts in reserved:
         # A container that is added later may find a key's link there. `create_mount_point` resolves it.
         with suppress(NotADirectoryError):

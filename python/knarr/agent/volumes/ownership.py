@@ -13,7 +13,7 @@ from .base import Context
 
 
 def apply_fs_group(path: Path, gid: int | None, read_only: bool) -> None:
-    """The group may read (and write) everything, and new files inherit it. The root changes last, so `has_fs_group`
+    """Give the group access to all files, and make new files inherit it. The root changes last, so `has_fs_group`
     is false after an interrupted run. Raises OSError."""
     if gid is None:
         return
@@ -24,7 +24,7 @@ def apply_fs_group(path: Path, gid: int | None, read_only: bool) -> None:
 
 
 def apply_fs_group_once(root: Path, context: Context) -> None:
-    """Like `apply_fs_group`, for a writable volume that may have many files already. Raises OSError."""
+    """Apply the fsGroup to a writable volume, unless a matching root allows skipping the walk. Raises OSError."""
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
     # A restart of the agent must not change the modes that a running database has chosen.
     root_suffices = policy == "OnRootMismatch" or context.has_started()

@@ -25,7 +25,7 @@ def propagated_volumes(pod: Mapping[str, Any]) -> set[str]:
 
 
 def ensure_shared_mount(volume: Path, place: Path) -> Path:
-    """The volume on a shared mount: itself, or a bind mount at `place`. Repeating it is harmless. Raises OSError."""
+    """Return the volume's path on a shared mount, bind-mounting it at `place` if needed. Raises OSError."""
     if not mounts.is_mount_point(place):
         if not volume.is_dir() or mounts.is_shared(volume):
             return volume

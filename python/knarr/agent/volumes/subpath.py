@@ -18,7 +18,7 @@ from ..host import mounts
 from .errors import VolumeError
 
 STEPS_MAX = 512
-"""Components of a subPath, including those of the links on the way. This also ends a loop of links."""
+"""The limit of path components in a subPath, including those of its symlinks. It also stops symlink loops."""
 
 
 def resolve(volume: Path, path: str) -> Path:
@@ -85,8 +85,8 @@ def bind(volume: Path, path: str, place: Path) -> Path:
 
 
 def _bind_descriptor(descriptor: int, place: Path) -> None:
-    """A mount from an earlier start of the container is kept only if it shows the same file: when an object changes,
-    its files are replaced and the old ones deleted."""
+    """Bind-mount the open file at `place`. An earlier mount is kept only if it has the same file, because an update
+    of a ConfigMap or Secret replaces its files."""
     source = os.fstat(descriptor)
     if mounts.is_mount_point(place):
         if os.path.samestat(place.stat(), source):

@@ -48,7 +48,7 @@ Document = dict[str, Any]
 
 
 def sandbox_name(spec: SandboxSpec) -> str:
-    """Unique for each attempt, so that a pod never has two sandboxes."""
+    """Return the Docker name of a sandbox. Names are unique, so an attempt cannot get two sandboxes."""
     return f"k8s_POD_{spec.name}_{spec.namespace}_{spec.uid}_{spec.attempt}"
 
 
@@ -185,7 +185,7 @@ def _user(security: Security) -> str:
 
 
 def _security(security: Security) -> list[str]:
-    """Docker needs a Localhost profile's contents instead of its path. Raises RuntimeCallError if it is missing."""
+    """Return SecurityOpt entries. A Localhost seccomp profile is inlined; raises RuntimeCallError if unreadable."""
     kind, _, path = security.seccomp.partition(":")
     options = ["no-new-privileges"] if security.no_new_privs else []
     if kind == "Unconfined":
@@ -210,7 +210,7 @@ def _selinux(security: Security) -> list[str]:
 
 
 def _bind_with_relabel(mount: Mount) -> str:
-    """Only Docker's older notation for mounts can ask for an SELinux label. Raises RuntimeCallError."""
+    """Format a mount for `Binds`, the only field that supports SELinux relabeling. Raises RuntimeCallError."""
     if ":" in mount.host_path + mount.container_path:
         raise RuntimeCallError(f"Docker cannot relabel the mount {mount.container_path}: its paths contain a colon")
     mode = "ro" if mount.readonly else "rw"
@@ -239,7 +239,7 @@ def sandbox(id_: str, labels: Mapping[str, str], running: bool, created_at: int,
 
 
 def container_from_list(entry: Document) -> Container:
-    """A container of a list, which has no details."""
+    """Convert an entry of Docker's container list, which lacks the details."""
     labels = entry["Labels"]
     facts = facts_of(labels)
     return Container(
@@ -257,7 +257,7 @@ def container_from_list(entry: Document) -> Container:
 
 
 def container(found: Document, image_ref: str) -> Container:
-    """A container with all details."""
+    """Convert the result of inspecting a container."""
     labels, state = found["Config"]["Labels"], found["State"]
     facts, code = facts_of(labels), state["ExitCode"]
     began, ended = nanoseconds(state["StartedAt"]), nanoseconds(state["FinishedAt"])
@@ -287,7 +287,7 @@ def container(found: Document, image_ref: str) -> Container:
 
 
 def image(found: Document, pinned: bool) -> Image:
-    """An image of a list or with details; only the latter has a user."""
+    """Convert a listed or inspected image. Only an inspected image has a user."""
     user = str((found.get("Config") or {}).get("User") or "").partition(":")[0]
     numeric = re.fullmatch("[0-9]{1,18}", user)  # the runtime looks up anything else as a name
     return Image(
@@ -302,7 +302,7 @@ def image(found: Document, pinned: bool) -> Image:
 
 
 def nanoseconds(text: str) -> int:
-    """Docker's time in RFC 3339 with up to nine digits; the year 1 means never."""
+    """Parse Docker's RFC 3339 time to Unix nanoseconds. The year 1 means never, and becomes 0."""
     if text.startswith("0001-") or not text:
         return 0
     return parse_nanoseconds(text)

@@ -26,7 +26,7 @@ STDOUT, STDERR = 1, 2
 
 
 class Engine:
-    """A client of the Engine at `endpoint`, `unix:///path`. Every call raises RuntimeCallError."""
+    """A client of the Engine at `endpoint`, `unix:///path`. Any call may raise RuntimeCallError."""
 
     def __init__(self, endpoint: str = "") -> None:
         self.path = (endpoint or SOCKET).removeprefix("unix://")
@@ -45,7 +45,7 @@ class Engine:
         body: Any = None,
         timeout_seconds: float | None = CALL_SECONDS,
     ) -> Any:
-        """The response's JSON; None if it has no body."""
+        """Send a request and return the decoded JSON response, or None if it has no body."""
         data = b"".join([piece async for piece in self.stream(method, path, query, body, {}, timeout_seconds)])
         return json.loads(data) if data.strip() else None
 
@@ -64,7 +64,7 @@ class Engine:
         import aiohttp
 
         if self._session is None:
-            # A connection of its own for each call: the Engine closes idle ones whenever it likes.
+            # Open a new connection for each call, because the Engine may close idle connections at any time.
             connector = aiohttp.UnixConnector(self.path, limit=0, force_close=True)
             self._session = aiohttp.ClientSession(connector=connector)
         given: dict[str, Any] = {"data": body} if isinstance(body, AsyncIterator) else {"json": body}
@@ -96,7 +96,7 @@ class Engine:
         headers: Mapping[str, str] | None = None,
         stall_seconds: float | None = None,
     ) -> AsyncIterator[Any]:
-        """JSON documents, one on each line, as events and the progress of a pull arrive."""
+        """Yield each line of a streamed response as JSON. Events and pull progress use this format."""
         rest = b""
         async for piece in self.stream(method, path, query, body, headers, stall_seconds=stall_seconds):
             *lines, rest = (rest + piece).split(b"\n")
@@ -124,12 +124,12 @@ class Engine:
         await asyncio.to_thread(flush_images, (await self.call("GET", "/info"))["DockerRootDir"])
 
     async def tag(self, name: str, new_name: str) -> None:
-        """new_name: with a tag."""
+        """Give an image another name. `new_name` must include a tag."""
         repository, _, tag = new_name.rpartition(":")
         await self.call("POST", f"/images/{name_path(name)}/tag", {"repo": repository, "tag": tag})
 
     async def hijack(self, path: str, query: Mapping[str, Any] | None = None, body: Any = None) -> Connection:
-        """A call whose connection carries the streams of a process afterwards."""
+        """Send a request, and upgrade its connection to the streams of a process."""
         data = b"" if body is None else json.dumps(body).encode()
         head = (
             f"POST {await self._version_prefix(path)}{path}{_query(query)} HTTP/1.1\r\nHost: docker\r\n"
@@ -179,12 +179,12 @@ class Connection:
         self._reader, self._writer = reader, writer
 
     async def write(self, data: bytes) -> None:
-        """Raises OSError if the process no longer reads."""
+        """Write to the process's stdin. Raises OSError if it is closed."""
         self._writer.write(data)
         await self._writer.drain()
 
     def finish(self) -> None:
-        """End the input."""
+        """Close the process's stdin."""
         if self._writer.can_write_eof():
             self._writer.write_eof()
 
@@ -207,7 +207,6 @@ class Connection:
 
 
 def error_from_response(code: int, body: bytes) -> RuntimeCallError:
-    """The exception for a response that is an error."""
     try:
         message = str(json.loads(body)["message"])
     except (ValueError, LookupError, TypeError):
@@ -216,7 +215,7 @@ def error_from_response(code: int, body: bytes) -> RuntimeCallError:
 
 
 def name_path(name: str) -> str:
-    """An image's name as a part of a path."""
+    """Escape an image name for a URL path."""
     return quote(name, safe="/:@")
 
 

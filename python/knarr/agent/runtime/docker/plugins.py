@@ -20,11 +20,11 @@ from ..disk import read_state
 
 LINK = "eth0"
 PLUGIN_SECONDS = 240.0
-"""A CRI runtime gets the same time to start a sandbox."""
+"""The timeout of one plugin, the same as a CRI runtime's for starting a sandbox."""
 
 
 class Plugins:
-    """bin_dir: the directory of the plugins.
+    """Connects sandboxes to the pod network. bin_dir: the directory of the CNI plugins.
     conf_dir: the directory of the network's configuration.
     results: the directory that keeps each sandbox's result while it is connected."""
 
@@ -53,7 +53,7 @@ class Plugins:
         path = self._results / f"{sandbox_id}.json"
         if not path.exists():
             return
-        # A power cut may have emptied the record. The host ports ended with it, and the id is enough for the address.
+        # A power cut may have emptied the record. It also cleared the host ports, and the id alone frees the address.
         record = read_state(path) or {"network": self._network(), "ports": [], "arguments": ""}
         await self._run("DEL", sandbox_id, record, LINK, namespace)
         path.unlink(missing_ok=True)
@@ -78,7 +78,7 @@ class Plugins:
         write_atomic(self._results / f"{sandbox_id}.json", json.dumps(record).encode())
 
     async def _run(self, command: str, sandbox_id: str, record: Mapping[str, Any], link: str, namespace: str) -> Any:
-        """Run all plugins of the network, the last one first to remove a sandbox. Returns the last result."""
+        """Run the network's plugins, in reverse order for DEL. Returns the last result."""
         network, result = record["network"], record.get("result")
         environment = {
             **os.environ,
@@ -130,7 +130,7 @@ async def _execute(program: str, given: bytes, environment: Mapping[str, str]) -
 
 
 def port_mapping(port: PortMapping) -> dict[str, Any]:
-    """A port of the host, for the plugin portmap."""
+    """Convert a host port to the format of the portmap plugin."""
     return {
         "hostPort": port.host_port,
         "containerPort": port.container_port,

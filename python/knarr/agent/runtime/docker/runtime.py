@@ -55,7 +55,7 @@ PULL_STALL_SECONDS = 900.0
 OUTPUT_BYTES_MAX = 64 << 10
 """How much is kept of each stream of a probe or hook. The rest is read and discarded."""
 EXIT_CODE_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
-"""The Engine records an exit code shortly after the output has ended."""
+"""The delays between polls for an exit code, which the Engine records shortly after the output has ended."""
 
 
 class DockerRuntime:
@@ -112,7 +112,7 @@ class DockerRuntime:
     async def _release_vanished(self) -> None:
         """Free the addresses and host ports of sandboxes that others removed, as `docker container prune` does."""
         async with self._releasing:
-            # In this order: a sandbox is connected only after Docker has created it.
+            # Read the records before listing, or a sandbox created in between would look removed.
             connected = self._plugins.connected()
             for sandbox_id in connected - {each["Id"] for each in await self._list(SANDBOX)}:
                 try:
@@ -121,7 +121,7 @@ class DockerRuntime:
                     log.warning("could not disconnect a removed sandbox", extra={"id": sandbox_id, "error": error})
 
     async def stop_sandbox(self, sandbox_id: str) -> None:
-        """Its containers end first: they use its network."""
+        """Stop the sandbox's containers, then disconnect and kill the sandbox."""
         found = await self._inspect(sandbox_id, missing=True)
         await asyncio.gather(
             *(self.stop_container(each["Id"], 0) for each in await self._sandbox_containers(sandbox_id))
@@ -182,7 +182,7 @@ class DockerRuntime:
         await self._call_ignoring_gone("POST", f"/containers/{container_id}/stop", {"t": str(grace_seconds)}, limit)
 
     async def remove_container(self, container_id: str) -> None:
-        """Also removes the volumes that its image declares."""
+        """Remove a container and the anonymous volumes that its image declares."""
         if await self._inspect(container_id, missing=True) is not None:
             await self._call_ignoring_gone("DELETE", f"/containers/{container_id}", {"v": "1", "force": "1"})
         self._cpu.pop(container_id, None)
@@ -205,7 +205,7 @@ class DockerRuntime:
         return found
 
     async def _inspect(self, container_id: str, missing: bool = False) -> Any:
-        """Raises RuntimeCallError for containers of others. missing: return None if there is no such container."""
+        """Inspect a container. Raises RuntimeCallError unless it is knarr's. missing: return None if it is gone."""
         try:
             found = await self._engine.call("GET", f"/containers/{container_id}/json")
         except RuntimeCallError as error:
@@ -227,7 +227,7 @@ class DockerRuntime:
             raise RuntimeCallError(f'name "{name}" is reserved for "{taken["Id"]}"') from None
 
     async def _settings(self) -> Mapping[str, Any]:
-        """The result is cached, because the Engine starts several programs to respond."""
+        """Return the Engine's /info. It is cached, because the Engine runs several programs to compute it."""
         if not self._info:
             self._info = await self._engine.call("GET", "/info")
         return self._info
@@ -242,7 +242,7 @@ class DockerRuntime:
         query: Mapping[str, Any] | None = None,
         timeout_seconds: float = CALL_SECONDS,
     ) -> None:
-        """A call about a container that may be gone or may have ended."""
+        """Call the Engine, ignoring errors that mean the container is already stopped or removed."""
         try:
             await self._engine.call(method, path, query, timeout_seconds=timeout_seconds)
         except RuntimeCallError as error:
@@ -286,7 +286,7 @@ class DockerRuntime:
         raise RuntimeCallError("the command's output has ended, but it still runs")
 
     async def _kill_exec(self, exec_id: str) -> None:
-        """Docker has no call for this."""
+        """Kill an exec's process by its pid, because Docker has no API for that."""
         if pid := (await self._engine.call("GET", f"/exec/{exec_id}/json"))["Pid"]:
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
@@ -348,7 +348,7 @@ class DockerRuntime:
         return await self._streams.url(serve)
 
     async def reopen_log(self, container_id: str) -> None:
-        """Docker rotates its logs itself."""
+        """Only check that the container exists, because Docker rotates its logs itself."""
         await self._inspect(container_id)
 
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:
@@ -359,7 +359,7 @@ class DockerRuntime:
         return [each for each in await asyncio.gather(*map(self._usage, running)) if each is not None]
 
     async def _usage(self, listed: Any) -> ContainerStats | None:
-        """None if the container has ended meanwhile."""
+        """Read a container's stats, or return None if it has exited."""
         query = {"stream": "0", "one-shot": "1"}
         try:
             found = await self._engine.call("GET", f"/containers/{listed['Id']}/stats", query)
@@ -404,7 +404,7 @@ class DockerRuntime:
         return set(read_state(self._pulled) or ())
 
     async def _reference(self, image_id: str) -> str:
-        """An image by its digest in a registry, or by its id if it has none."""
+        """Return an image's repository digest, or its id if it has none."""
         if image_id not in self._references:
             image = await self.image(image_id)
             self._references[image_id] = image.digests[0] if image is not None and image.digests else image_id
@@ -433,7 +433,7 @@ class DockerRuntime:
         await self._engine.complete("/images/create", query, None, headers, PULL_STALL_SECONDS)
 
     async def _pull_from_mirror(self, reference: str) -> bool:
-        """Docker's own mirrors are only for docker.io. So the image is pulled by its name there, and then renamed."""
+        """Pull by the mirror's name, then retag: Docker itself only mirrors docker.io. Returns whether it worked."""
         registry, _, path = full_name(reference).partition("/")
         if "@" in reference:  # Docker cannot give an image a name with a digest
             return False
@@ -450,7 +450,7 @@ class DockerRuntime:
         return False
 
     async def remove_image(self, reference: str) -> None:
-        """Docker removes an image with its last name."""
+        """Remove all tags of an image, which makes Docker delete it."""
         found = await self.image(reference)
         if found is None:
             return
@@ -483,7 +483,7 @@ def _stream_names(tty: bool, stdin: bool, stdout: bool, stderr: bool) -> set[str
 
 
 def _socket_in(pid: int) -> socket.socket:
-    """A socket in the network namespace of a process. It stays there, whoever uses it."""
+    """Create a socket in a process's network namespace. The socket keeps that namespace in any thread."""
     descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY | os.O_CLOEXEC)
     try:
         with netns.entered(descriptor):
@@ -502,10 +502,10 @@ def _create_mount_sources(spec: ContainerSpec) -> None:
 
 
 def _link(path: Path, target: str) -> None:
-    """Put a container's log where the logs of pods are."""
+    """Link Docker's log file into the pod's log directory."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.unlink(missing_ok=True)
-    with contextlib.suppress(FileExistsError):  # `container` has just made it
+    with contextlib.suppress(FileExistsError):  # A concurrent `container` call has created the link.
         path.symlink_to(target)
 
 
@@ -515,7 +515,7 @@ def _link_if_missing(path: Path, target: str) -> None:
 
 
 def _write_resolv_conf(path: Path, spec: SandboxSpec) -> None:
-    """The file that all containers of the sandbox share. Docker's own options for it drop some of the values."""
+    """Write the sandbox's shared resolv.conf directly, because Docker's DNS options drop some values."""
     lines = [f"nameserver {server}" for server in spec.dns_servers]
     if spec.dns_searches:
         lines.append(f"search {' '.join(spec.dns_searches)}")

@@ -48,12 +48,12 @@ class Stream:
         return await self._received.get()
 
     async def write(self, data: bytes) -> None:
-        """Raises OSError if the client is gone."""
+        """Send data to the client. Raises OSError if it has disconnected."""
         self._session.spdy.data(self._number, data)
         await self._session.flush()
 
     async def finish(self) -> None:
-        """Raises OSError if the client is gone."""
+        """Close the sending side. Raises OSError if the client has disconnected."""
         self._session.spdy.finish(self._number)
         await self._session.flush()
 
@@ -105,7 +105,7 @@ Serve = Callable[[Session], Awaitable[None]]
 
 
 class Streams:
-    """The server. It starts with the first URL."""
+    """The streaming server. It starts listening when the first URL is requested."""
 
     def __init__(self) -> None:
         self._server: asyncio.Server | None = None
@@ -147,8 +147,8 @@ class Streams:
             reading, serving = asyncio.create_task(session.run()), asyncio.ensure_future(serve(session))
             try:
                 await asyncio.wait((reading, serving), return_when=asyncio.FIRST_COMPLETED)
-                # The client closes once it has read everything. If it has left early, the command gets the end of its
-                # input, and some time.
+                # Wait for the client to read everything and close. If it has disconnected early, the command gets
+                # EOF on stdin and CLOSE_SECONDS to exit.
                 async with asyncio.timeout(CLOSE_SECONDS):
                     await asyncio.gather(reading, serving)
             finally:
@@ -185,7 +185,7 @@ async def run_command(
             tasks.spawn(_resize(streams["resize"], process.resize), "resize")
         names, refusal, first = {STDOUT: "stdout", STDERR: "stderr"}, b"", True
         async for kind, data in process.connection.output(terminal):
-            # The process may print these words too, and then go on without end.
+            # Cap the error text: the process itself could print this prefix, followed by endless output.
             if refusal or (first and data.startswith(EXEC_FAILED_PREFIX)):
                 refusal = (refusal + data)[:BLOCK_BYTES]
             elif (target := streams.get(names.get(kind, ""))) is not None:
@@ -215,7 +215,7 @@ async def _copy_stdin(source: Stream, connection: Connection) -> None:
 
 
 async def _resize(source: Stream, resize: Callable[[int, int], Awaitable[None]]) -> None:
-    """Sizes are JSON documents, one after the other."""
+    """Apply the terminal sizes that the client sends as JSON lines."""
     while data := await source.read():
         for line in data.splitlines():
             with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # A later size replaces it.
@@ -252,7 +252,7 @@ Connect = Callable[[int], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWr
 
 
 async def forward_ports(session: Session, connect: Connect) -> None:
-    """Each connection to a port has two streams with the same request id: data, and one for an error message."""
+    """Serve port-forward. Each connection has a data stream and an error stream with the same request id."""
     errors: dict[str, Stream] = {}
     tasks = TaskSet("forward")
     try:

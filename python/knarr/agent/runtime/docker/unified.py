@@ -22,7 +22,7 @@ def apply_unified(container_id: str, pid: int, settings: Mapping[str, str], root
 
 
 def _cgroup_of(container_id: str, pid: int, root: Path) -> Path | None:
-    """The group is recognized by its name: the process may have moved to a group below it, or the pid been reused."""
+    """Find the container's cgroup by its id: the process may be in a child group, or its pid may have been reused."""
     try:
         lines = (root / f"proc/{pid}/cgroup").read_text().splitlines()
     except (FileNotFoundError, ProcessLookupError):

@@ -36,6 +36,6 @@ class Driver:
             return await call(self.socket, method, request)
 
     async def capabilities(self) -> frozenset[str]:
-        """Not cached, because the driver can be replaced without a new registration."""
+        """Fetch the capabilities. They are not cached, because a driver can be replaced without registering again."""
         response = await self.call("NodeGetCapabilities")
         return frozenset(each.get("rpc", {}).get("type") for each in response.get("capabilities", ()))

@@ -27,7 +27,7 @@ _INFEASIBLE = ("InvalidArgument", "OutOfRange", "NotFound")
 
 
 class Expansion:
-    """`claim` and `volume` are the names of the objects."""
+    """Expands one volume on this node. `claim` and `volume` are the names of the PVC and the PV."""
 
     def __init__(self, manager: CsiManager, claim: str, volume: str, read_only: bool, context: Context) -> None:
         self._manager, self._context = manager, context
@@ -36,7 +36,7 @@ class Expansion:
         self._rejected_online = False
 
     async def run(self, expand: Callable[[int], Awaitable[None]]) -> None:
-        """expand(bytes): calls the driver. Raises ApiError, VolumeError."""
+        """Call `expand(bytes)` if the claim has grown, and update its status. Raises ApiError, VolumeError."""
         client = self._manager.client
         claim = await client.get(PERSISTENT_VOLUME_CLAIMS, self._claim, self._context.pod["metadata"]["namespace"])
         status = claim["status"]
@@ -75,7 +75,7 @@ class Expansion:
                 "lastTransitionTime": timestamp(time.time_ns()),
                 "message": f"failed to expand pvc with {error}",
             }
-            # The resizer takes up a changed request only after this attempt has ended.
+            # If the request has changed, mark this attempt infeasible, so that the resizer picks up the new size.
             requested = whole(amount(claim["spec"]["resources"].get("requests"), "storage"))
             has_failed = any(each["type"] == "NodeResizeError" for each in claim["status"].get("conditions") or ())
             is_superseded = has_failed and requested != size_bytes

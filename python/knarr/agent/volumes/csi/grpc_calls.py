@@ -24,7 +24,7 @@ _SERVICES = (
 
 
 async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: float) -> dict[str, Any]:
-    """Each call has its own connection, so a restarted driver is reached at once."""
+    """Call a driver over a new connection, so that a restarted driver is reached at once."""
     service = next(each for each in _SERVICES if method in each.methods_by_name)
     message = GetMessageClass(service.methods_by_name[method].input_type)(**request)
     try:
@@ -37,7 +37,7 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
 
 
 def _open_socket(socket: Path) -> AbstractContextManager[int]:
-    """Connecting by descriptor works for any path. The address of a socket has at most 107 bytes."""
+    """Open the socket's file, to connect by descriptor. Its path may exceed the 107 bytes of a socket address."""
     return tree.opened(socket.resolve())
 
 

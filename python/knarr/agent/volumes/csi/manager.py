@@ -41,7 +41,7 @@ Request = Mapping[str, Any]
 
 
 class CsiManager:
-    """Drivers see `root` as kubelet's directory. Its `pods` is `pods_dir`, or a bind mount of that."""
+    """Stages and publishes volumes. Drivers see `root` as kubelet's directory, and `pods_dir` as `root/pods`."""
 
     def __init__(self, client: Client, node_name: str, root: Path, pods_dir: Path) -> None:
         self.client, self.node_name, self.root = client, node_name, root
@@ -86,7 +86,7 @@ class CsiManager:
         return self._registry.drivers.get(name)
 
     async def driver(self, name: str) -> Driver:
-        """Raises VolumeError."""
+        """Return a driver, waiting up to DRIVER_SECONDS for its registration. Raises VolumeError."""
         await self._wait_until(lambda: self.registered(name) is not None, DRIVER_SECONDS)
         if (driver := self.registered(name)) is None:
             raise VolumeError(f"driver name {name} not found in the list of registered CSI drivers")
@@ -117,7 +117,7 @@ class CsiManager:
     # Volumes
 
     async def wait_for_attachment(self, record: Record) -> dict[str, str]:
-        """Returns what the attacher passes on to the node. The volume then stays attached until `release`. Raises
+        """Wait until the volume is attached, and return its publish context. It stays attached until `release`. Raises
         VolumeError."""
         name = unique_name(*record.volume)
         self._awaited.setdefault(record.pod_uid, set()).add(name)
@@ -146,7 +146,7 @@ class CsiManager:
         return pod_uid in self._awaited or pod_uid in self._running.values() or bool(self._records_of(pod_uid))
 
     async def release(self, pod_uid: str) -> None:
-        """Undo everything for a pod whose containers have ended. Raises VolumeError, OSError."""
+        """Unpublish and unstage the volumes of a pod whose containers have ended. Raises VolumeError, OSError."""
         if running := [task for task, uid in self._running.items() if uid == pod_uid]:
             await asyncio.wait(running)
         self._awaited.pop(pod_uid, None)
@@ -159,7 +159,7 @@ class CsiManager:
                 raise result
 
     async def exclusively(self, record: Record, operation: Callable[[], Awaitable[object]]) -> None:
-        """A volume has one operation at a time. It goes on if the caller is cancelled, or else a later call could
+        """Run an operation under the volume's lock. It continues if the caller is cancelled, or a later call could
         overtake it in the driver."""
         lock = self._locks.setdefault(record.volume, asyncio.Lock())
 
@@ -199,7 +199,7 @@ class CsiManager:
         try:
             await driver.call("NodePublishVolume", **publish)
         except DriverError as error:
-            # Some drivers reject NodeUnpublishVolume for a volume that they have never published.
+            # Reset `published`: some drivers reject NodeUnpublishVolume for a volume that they never published.
             if error.is_final and not before.published and not mounts.is_mounted(record.target):
                 await self._save(record)
             raise

@@ -21,7 +21,7 @@ _COUNT_MAX = 2**31 - 1
 
 
 async def announce(client: Client, name: str, drivers: Mapping[str, Driver]) -> None:
-    """Topology labels stay when their driver leaves, because volumes refer to them. Raises ApiError, VolumeError."""
+    """Publish the drivers. Old topology labels stay, because volumes refer to them. Raises ApiError, VolumeError."""
     metadata = (await client.get(NODES, name))["metadata"]
     labels = dict(metadata.get("labels") or {})
     topology = {}

@@ -68,7 +68,7 @@ def staging_path(root: Path, driver: str, handle: str, name: str, block: bool) -
 
 
 def write(pods_dir: Path, record: Record) -> None:
-    """The first keys are kubelet's, which some drivers read."""
+    """Write a volume's record. The first four keys are kubelet's, because some drivers read them."""
     fields = {
         "specVolID": record.name,
         "driverName": record.driver,
@@ -129,7 +129,7 @@ def remove_mount_point(path: Path) -> None:
 
 
 def unmount_all(root: Path) -> None:
-    """Unmount what is staged, and the block devices, when the drivers have ended. Raises OSError."""
+    """Unmount staged volumes and published block devices, after the drivers have exited. Raises OSError."""
     top = root / PLUGIN
     mounts.unmount_below(top)
     for place in (top / "volumeDevices" / "publish").glob("*/*"):

@@ -29,7 +29,7 @@ RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST = 0.5, 120.0
 
 
 class Socket(NamedTuple):
-    """A restarted plugin has a new socket at the same path, perhaps with the same inode."""
+    """Identifies a plugin's socket. The mtime is needed, because a restarted plugin may reuse the path and inode."""
 
     path: Path
     inode: int
@@ -48,7 +48,7 @@ def sockets(directory: Path) -> set[Socket]:
 
 
 class Registry:
-    """`announce` reports the drivers to the API. It raises ApiError, or VolumeError if it rejects one."""
+    """Tracks drivers. `announce` reports them to the API, and raises ApiError, or VolumeError to reject a driver."""
 
     def __init__(
         self, directory: Path, announce: Callable[[Mapping[str, Driver]], Awaitable[None]], changed: Callable[[], None]
@@ -64,7 +64,7 @@ class Registry:
         return {driver.name: driver for driver in self._registered.values()}
 
     async def run(self, announced: bool) -> None:
-        """announced: the API may still list drivers from an earlier run."""
+        """Register and withdraw drivers as sockets come and go. announced: the API may list an earlier run's."""
         tasks = TaskSet("csi-registration")
         known: dict[Socket, asyncio.Task[None]] = {}
         self._registered.clear()

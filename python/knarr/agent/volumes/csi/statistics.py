@@ -11,7 +11,7 @@ from .records import Record
 log = logging.getLogger(__name__)
 
 CALL_SECONDS = 3.0
-"""A scrape of the node waits for this call, and Prometheus gives it ten seconds."""
+"""The timeout of a measurement. It must fit into Prometheus' scrape timeout of ten seconds."""
 _FIELDS = {
     "BYTES": {"total": "capacityBytes", "available": "availableBytes", "used": "usedBytes"},
     "INODES": {"total": "inodes", "available": "inodesFree", "used": "inodesUsed"},
@@ -19,7 +19,7 @@ _FIELDS = {
 
 
 async def measure(driver: Driver, record: Record) -> dict[str, int]:
-    """Empty if the driver does not respond."""
+    """Return the volume's usage from NodeGetVolumeStats, or {} if the call fails."""
     request = {"volume_id": record.handle, "volume_path": str(record.target)}
     try:
         response = await call(driver.socket, "NodeGetVolumeStats", request, CALL_SECONDS)

@@ -26,7 +26,7 @@ from .expansion import Expansion
 from .records import Record
 
 REFRESH_SECONDS = 60.0
-"""How often a volume is published again if its driver requires that, and how often a new size is looked for. Nodes may
+"""How often a volume is republished (if its driver requires that) and its claim is polled for a new size. Nodes may
 not watch claims."""
 TOKEN_SECONDS = 3600
 _PREFIX = "csi.storage.k8s.io/"
@@ -35,7 +35,7 @@ _SINGLE_NODE_MODES = {"ReadWriteOnce": "SINGLE_NODE_MULTI_WRITER", "ReadWriteOnc
 
 
 class CsiVolume:
-    """`name` and `spec` are the PersistentVolume's. `claim` is its claim's name, or "" for an inline volume."""
+    """A CSI volume. `name` and `spec` are the PersistentVolume's. `claim` is the claim's name, or "" if inline."""
 
     def __init__(self, name: str, spec: Mapping[str, Any], claim: str, read_only: bool, context: Context) -> None:
         if context.csi is None:
@@ -160,7 +160,7 @@ class CsiVolume:
         return {**access, "mount": mount}
 
     def _applies_fs_group(self) -> bool:
-        """Whether the node gives the files to the pod's fsGroup."""
+        """Whether the agent must apply the pod's fsGroup to the files."""
         policy = self._settings.get("fsGroupPolicy")
         if self._context.fs_group is None or self.read_only or policy == "None":
             return False
