@@ -31,7 +31,7 @@ const BUSY_RETRIES: u32 = 5;
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(10);
 /// How often a read is retried after its connection broke, and a write that was never sent.
 const BROKEN_RETRIES: u32 = 3;
-/// The most warnings that are kept for [`Client::warnings`].
+/// The most warnings that are kept for [`Client::take_warnings`].
 const WARNINGS_MAX: usize = 100;
 /// A stream without data for this long is dead, because bookmarks arrive every minute.
 const SILENCE_MAX: Duration = Duration::from_secs(330);

@@ -1,6 +1,6 @@
 //! Follows the objects that define custom kinds and aggregated APIs.
 //!
-//! Python reads them (`apiserver/crds/definitions.py`) and then says so. A request for a kind that is not served
+//! Python reads them (`apiserver/crds/definitions.py`) and reports back. A request for a kind that is not served
 //! first waits for the definitions that this member has received meanwhile: another master may already serve it.
 
 use std::sync::Arc;

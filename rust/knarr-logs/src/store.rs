@@ -110,7 +110,7 @@ impl Store {
         self.drain(prefix, None)
     }
 
-    /// Like `flush`, but also stores unfinished lines. Call it before removing the files, and `forget` afterwards.
+    /// Like `flush`, but also stores unfinished lines. Call it before removing the files, then `untrack_removed`.
     pub fn finish(&self, prefix: &Path) -> io::Result<()> {
         self.drain(prefix, Some(Phase::Removed))
     }

@@ -6,7 +6,7 @@
 //!                                          '---- one JSON line each, into the Queue of every backend '
 //! ```
 //! A request never waits for a backend: the owner of the server empties the queues, and a full queue counts what it
-//! loses. A request's [`Trail`] is found through its task, so the code that learns something needs no argument for it.
+//! loses. A request's [`Trail`] is found through its task, so code that records details needs no parameter for it.
 //!
 //! Source: apiserver `pkg/audit`, `pkg/endpoints/filters/{audit,authn_audit,authorization}.go`.
 

@@ -49,7 +49,7 @@ enum Rank {
 
 #[derive(Default)]
 struct State {
-    /// Indexed by [`Rank`], then by connection number.
+    /// Indexed by [`EvictionRank`], then by connection number.
     open: [BTreeMap<u64, Arc<Connection>>; 3],
     anonymous: HashMap<IpAddr, u32>,
     count: u64,

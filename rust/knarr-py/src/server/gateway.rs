@@ -120,7 +120,7 @@ impl Gateway {
     /// - handler: runs in a thread pool, and returns (code, content_type, body[, headers]). The body is bytes or a
     ///   ResponseStream. An exception is logged, and the response is then 500.
     /// - authorizes: the handler checks permissions itself, so users need none for the path.
-    /// - reads: the fields of each [`Reads`], in order.
+    /// - reads: the fields of each [`ResourceAlias`], in order.
     #[pyo3(signature = (method, pattern, handler, *, authorizes=false, reads=Vec::new()))]
     fn add_route(&self, method: &str, pattern: &str, handler: Py<PyAny>, authorizes: bool, reads: Vec<[String; 5]>) {
         let named = |[resource, subresource, namespace_from, name_from, when]: [String; 5]| Reads {
