@@ -91,7 +91,7 @@ class HealthChecks:
 
 
 def _is_free(handler: logging.Handler) -> bool:
-    """A handler holds its lock while it writes."""
+    """Whether a log handler releases its lock in time. It holds the lock while it writes."""
     if handler.lock is None:
         return True
     if not handler.lock.acquire(timeout=LOG_BLOCKED_SECONDS_MAX):

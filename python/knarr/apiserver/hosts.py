@@ -21,7 +21,7 @@ KEYS_SECRET: Final = "knarr-keys"
 SECRET_PREFIX: Final = "knarr-host-"
 JOIN_TIME_KEY: Final = "knarr.dev/joined"  # in a node's `extra`
 REMOVED_MASTER, REMOVED_NODE = "removed-master.", "removed-node."  # prefixes of keys in KEYS_SECRET
-REMOVALS_MAX: Final = 200  # of each of the two; every change is sent to all nodes
+REMOVALS_MAX: Final = 200  # The limit for each prefix, because every change is sent to all nodes.
 _TRIES_MAX: Final = 20
 
 Data = dict[str, str]

@@ -57,7 +57,7 @@ class LeaderTasks:
         self._thread.start()
 
     def stop(self) -> None:
-        """Call this after the gateway has stopped, because the thread waits on the gateway."""
+        """Stop the thread. Stop the gateway first, because the thread waits on it."""
         self._ended.set()
         if self._thread is not None:
             self._thread.join()

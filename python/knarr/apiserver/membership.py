@@ -15,7 +15,7 @@ PROBE_SECONDS_MAX = 3.0
 
 
 def api_addresses(members: Iterable[Object]) -> list[str]:
-    """A member's API port is one below that for replication."""
+    """The members' API addresses. A member's API port is one below its Raft port."""
     found = [str(each["address"]).rpartition(":") for each in members]
     return [f"{host}:{int(port) - 1}" for host, _, port in found if port.isdigit()]
 

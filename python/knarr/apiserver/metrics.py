@@ -40,7 +40,7 @@ def server_metrics(
     scheduler: _core.Scheduler | None,
     version: Mapping[str, str],
 ) -> str:
-    """Collecting these metrics needs no leader."""
+    """Render the server's metrics. This works without a leader."""
     standing, stats, sizes = store.standing(), store.stats(), quota.describe()
     is_embedded = "log_bytes" in stats
     families = [
@@ -58,7 +58,7 @@ def server_metrics(
 
 
 def raft_metrics(standing: Mapping[str, Any], members: Sequence[Mapping[str, Any]]) -> list[Family]:
-    """Only the leader hears from all members, so only it reports their state."""
+    """The Raft metrics. Only the leader hears from all members, so only it reports their state."""
     voters = sum(member["voter"] for member in members)
     roles = [Sample({"role": "voter"}, voters), Sample({"role": "learner"}, len(members) - voters)]
     known = [({"member": member["name"]}, member) for member in members if standing["leads"]]

@@ -27,7 +27,7 @@ Kind = Mapping[str, Any]
 _RESOURCE: Final = ("admissionregistration.k8s.io", "v1", "validatingadmissionpolicies")
 _MANAGER: Final = {"fieldManager": "validatingadmissionpolicy-status", "force": "true"}
 _APPLY: Final = "application/apply-patch+yaml"
-_KINDS_MAX: Final = 10  # At most so many kinds are checked for each rule.
+_KINDS_MAX: Final = 10  # The maximum number of kinds that are checked for each rule.
 _PREFIX: Final = "#/definitions/"
 
 

@@ -79,7 +79,7 @@ class SharedQuota:
 
 
 def _parse_record(text: str) -> MasterQuota | None:
-    """None for a record that this release cannot read."""
+    """Parse a published quota; None if this release cannot read it."""
     try:
         record = json.loads(text)
         return MasterQuota(int(record["bytes"]), str(record["master"]), bool(record["is_set"]))

@@ -35,7 +35,7 @@ class RunningPod(NamedTuple):
 
 
 def list_running(local: Local, namespace: str, selectors: Mapping[str, str]) -> Iterator[RunningPod]:
-    """`selectors` are the query parameters of the list. Raises StatusError."""
+    """List the running pods that match the query parameters in `selectors`. Raises StatusError."""
     fields = ",".join(filter(None, ("status.phase=Running", selectors.get("fieldSelector"))))
     query = {**selectors, "fieldSelector": fields, "limit": str(_NAMESPACE_PAGE if namespace else _CLUSTER_PAGE)}
     while True:
@@ -46,7 +46,7 @@ def list_running(local: Local, namespace: str, selectors: Mapping[str, str]) -> 
 
 
 def get_running(local: Local, namespace: str, name: str) -> list[RunningPod]:
-    """Empty if the pod does not run. Raises StatusError if it does not exist."""
+    """A list with the pod if it is running, otherwise empty. Raises StatusError if the pod does not exist."""
     return _read_page(b'{"items":[%b]}' % local.read_text("pods", namespace, name, {}))[0]
 
 

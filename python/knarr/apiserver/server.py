@@ -143,7 +143,7 @@ class ApiServer:
 
         key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
         with translate_key_errors():
-            key_file.load()  # before the store is touched
+            key_file.load()  # Check the key file before the store is touched.
         try:
             if options.etcd is not None:
                 store = _core.Store.connect(dict(options.etcd))
@@ -226,7 +226,7 @@ class ApiServer:
         """Use the current CAs, token keys and certificates in the files. Raises OSError, ValueError; then those that
         could not be loaded stay as they were."""
         pki = Path(options.pki_dir)
-        with self._reload_lock:  # so that an earlier reading never replaces a later one
+        with self._reload_lock:  # The lock keeps an earlier read from replacing a later one.
             ca = (pki / "ca.crt").read_bytes()
             self.gateway.set_keys(ca, (pki / "sa.key").read_bytes(), _token_keys(pki))
             self.set_documents(ca)

@@ -34,7 +34,7 @@ class RouteTime:
 
     @contextmanager
     def turn(self, user: User) -> Iterator[None]:
-        """Block while the user is over its share, and then charge it for the block."""
+        """Wait while the user is over its share, then charge it for the CPU time of the `with` block."""
         holder = share_holder(user.name)
         self._share.record_request(holder)
         is_limited = _UNLIMITED_GROUPS.isdisjoint(user.groups) and user.name not in _UNLIMITED_USERS
@@ -45,7 +45,7 @@ class RouteTime:
 
 
 class ThreadShares:
-    """For the routes of programs that were written before the gateway gave each user a share of the threads."""
+    """Limits each user's threads. It remains for custom routes that predate the gateway's own limit."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -53,7 +53,7 @@ class ThreadShares:
 
     @contextmanager
     def take(self, user: str) -> Iterator[None]:
-        """Raises StatusError (429)."""
+        """Hold one of the user's threads. Raises StatusError (429) if all are in use."""
         holder = share_holder(user)
         with self._lock:
             if self._taken[holder] >= THREADS_PER_USER:

@@ -16,7 +16,7 @@ from knarr.kits.tasks import TaskSet
 USER_WEIGHT_MAX: Final = 512
 TOTAL_WEIGHT_MAX: Final = 4 * USER_WEIGHT_MAX
 STALL_SECONDS_MAX = 300.0
-"""A stream that is not read holds resources on nodes, too."""
+"""A stream that is not read for this long is ended, because it also holds resources on nodes."""
 
 
 class Body(Writer, Protocol):
@@ -24,7 +24,7 @@ class Body(Writer, Protocol):
 
 
 class Streams:
-    """Any thread may call its methods."""
+    """Runs streamed responses within per-user and total limits. It is thread-safe."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()

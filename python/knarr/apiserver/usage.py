@@ -35,7 +35,7 @@ MEMORY_ANNOTATION: Final = "knarr.dev/memory"
 _HOLLOW_DEFAULTS: Final = {CPU_ANNOTATION: "1m", MEMORY_ANNOTATION: "8Mi"}
 _CACHE_SECONDS: Final = 10.0
 _AVERAGE_SECONDS_MAX: Final = 60.0  # The longest window of a CPU average.
-_WINDOW_MAX: Final = 86400.0  # Readings that are more seconds apart come from a clock that was reset.
+_WINDOW_MAX: Final = 86400.0  # In seconds. A longer gap between readings means that the clock was reset.
 _SAMPLE_GAP_SECONDS: Final = 1.0  # The delay before a second sample, if there is no earlier one.
 _TIMEOUT: Final = 5.0  # seconds
 _PARALLEL_READS: Final = 32
@@ -134,7 +134,7 @@ class UsageCache:
         self._sleep = sleep
         self._samples: dict[str, tuple[Sample | None, Sample]] = {}
         self._reading: set[str] = set()
-        self._silent: dict[str, float] = {}  # when each last failed to respond
+        self._silent: dict[str, float] = {}  # When each node last failed to respond.
         self._changed = threading.Condition()
         self._fresh, self._recent = _CACHE_SECONDS, _AVERAGE_SECONDS_MAX
 
@@ -216,7 +216,7 @@ def agent_address(node: Object) -> tuple[str, int]:
 
 
 def agent_tls(pki_dir: str | None) -> ssl.SSLContext:
-    """Trusts the cluster's CA, and has the client certificate that the API server uses for kubelets. Raises OSError."""
+    """A TLS context with the cluster's CA and the API server's kubelet client certificate. Raises OSError."""
     import ssl
 
     if pki_dir is None:

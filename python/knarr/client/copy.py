@@ -24,8 +24,8 @@ _BLOCK_BYTES: Final = 32 << 10
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    """start(command, with standard input): runs a command there, with a blocking wire. output(channel, data): gets
-    what tar prints."""
+    """Access to a container. `start(command, has_stdin)` runs a command there, with a blocking wire. `output(channel,
+    data)` receives what tar prints."""
 
     start: Callable[[Sequence[str], bool], Session]
     output: Callable[[int, bytes], None]
@@ -40,7 +40,7 @@ def _messages(session: Session) -> Iterator[tuple[int, bytes]]:
 
 
 def is_directory(container: Container, path: str) -> bool:
-    """Any failure counts as False, because the copy itself will report it."""
+    """Whether the path is a directory in the container. A failure gives False; the copy will report it."""
     try:
         session = container.start(["test", "-d", path], False)
         for _ in _messages(session):
@@ -151,7 +151,7 @@ class _Archive:
         self._messages = _messages(self._session)
 
     def read(self, size: int) -> bytes:
-        """The next bytes, however many there are."""
+        """Return the next chunk, regardless of `size`."""
         while True:
             lost: ApiError | None = None
             try:

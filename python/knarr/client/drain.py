@@ -79,7 +79,7 @@ def verdict(pod: Object, options: Options, owner_error: ApiError | None = None) 
 
 
 def is_overdue(pod: Object, options: Options) -> bool:
-    """Whether a pod should have been gone for so long that nobody waits for it. Its node may be dead."""
+    """Whether a pod has been terminating for so long that the drain stops waiting. Its node may be dead."""
     deadline, seconds = pod["metadata"].get("deletionTimestamp"), options.skip_wait_for_delete_timeout
     return bool(seconds > 0 and deadline and time.time() - parse_time(deadline).timestamp() > seconds)
 
@@ -93,7 +93,7 @@ def _daemon_set(pod: Object) -> str:
 
 
 def _check_static(pod: Object, options: Options) -> Verdict:
-    """A static pod can only be stopped by its own node."""
+    """Skip a static pod, because only its own node can stop it."""
     return Verdict(remove=_MIRROR not in (pod["metadata"].get("annotations") or {}))
 
 
@@ -107,7 +107,7 @@ def _check_local_storage(pod: Object, options: Options) -> Verdict:
 
 
 def _check_unmanaged(pod: Object, options: Options) -> Verdict:
-    """A pod without a controller would not be recreated on another node."""
+    """Require --force for a pod without a controller, because it would not be recreated on another node."""
     if has_ended(pod) or find_controller(pod["metadata"].get("ownerReferences")) is not None:
         return Verdict()
     if options.force:
@@ -130,7 +130,7 @@ async def cordon(http: HttpClient, node: str, *, unschedulable: bool = True, dry
 
 
 async def evict(http: HttpClient, namespace: str, name: str, options: Options) -> None:
-    """Raises TooManyRequests while a PodDisruptionBudget does not allow it."""
+    """Evict a pod. Raises TooManyRequests while a PodDisruptionBudget does not allow it."""
     eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name, "namespace": namespace}}
     await http.call("POST", PODS.path(namespace, name, "eviction"), None, eviction | {"deleteOptions": _body(options)})
 
@@ -142,7 +142,7 @@ def remove(http: HttpClient, pods: list[Object], options: Options, say: Print, w
 
 async def _evict(http: HttpClient, pods: list[Object], options: Options, say: Print, warn: Print) -> AsyncIterator[str]:
     end = time.monotonic() + (options.timeout or math.inf)
-    attempts = [(0.0, pod) for pod in pods]  # with the time of the next one
+    attempts = [(0.0, pod) for pod in pods]  # Each pod, with the time of its next attempt.
     leaving: list[Object] = []
     while attempts or leaving:
         due = [pod for when, pod in attempts if when <= time.monotonic()]
@@ -203,7 +203,7 @@ async def _delete(http: HttpClient, pods: list[Object], options: Options, say: P
 async def _remaining_pods(
     http: HttpClient, pods: list[Object], options: Options, say: Print, operation: str
 ) -> list[Object]:
-    """The pods that still exist. operation: what is said about the others."""
+    """The pods that still exist. The others are reported with `operation`, such as "evicted"."""
     remaining = []
     for pod in pods:
         meta = pod["metadata"]

@@ -37,8 +37,8 @@ _MESSAGE_MAX: Final = 1024  # characters, the API's bound
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """regarding: an ObjectReference. In a plan, the message may contain `{name}` or `{error}`, which are replaced after
-    the write that it belongs to."""
+    """An event about the ObjectReference `regarding`. In a plan, the message may contain `{name}` or `{error}`, which
+    are replaced after the write that it belongs to."""
 
     regarding: Object
     reason: str
@@ -61,7 +61,7 @@ class _PendingEvent(NamedTuple):
 
 
 class Correlator:
-    """Pure: the time is passed in. seconds: monotonic."""
+    """Throttles and combines events. It reads no clock: callers pass monotonic seconds."""
 
     def __init__(self) -> None:
         self._buckets: OrderedDict[Any, tuple[float, float]] = OrderedDict()
@@ -131,11 +131,11 @@ class Recorder:
             due = {key: each for group in sorted(self._due.values(), key=len) for key, each in group.items()}
             self._due, self._due_count = {}, 0
             expired = await self._send(due)
-            if expired:  # an hour after the last one, a new event is created
+            if expired:  # An Event expires an hour after its last update, so create new ones.
                 await self._send(expired)
 
     async def _send(self, due: dict[tuple[str, ...], _PendingEvent]) -> dict[tuple[str, ...], _PendingEvent]:
-        """Returns the events whose existing object to update is gone."""
+        """Send events. Returns those whose Event object no longer exists."""
         sent = [self._sent.get(key) for key in due]
         outcomes = await self._client.execute(list(map(self._step, due.values(), sent)))
         expired: dict[tuple[str, ...], _PendingEvent] = {}

@@ -23,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 
 class Follower:
-    """changed: called in the loop after changes. accept, list_accept: request another form, as for an Informer."""
+    """Syncs a view, and calls `changed` in the event loop. `accept` and `list_accept` are as for an Informer."""
 
     def __init__(
         self,

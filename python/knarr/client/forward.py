@@ -93,7 +93,7 @@ class Forwarder:
             self._do(channels.close)
 
     def _receive(self, connection: socket.socket, channels: Any) -> str:
-        """Returns the node's reason if it could not connect."""
+        """Copy the pod's data to the client. Returns the node's error if it could not connect, otherwise ""."""
         begun = set[int]()
         with suppress(ApiError, OSError):
             while (message := self._do(channels.next)) is not None:

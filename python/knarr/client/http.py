@@ -246,7 +246,7 @@ class HttpClient:
         body: object,
         content_type: str = "application/json",
     ) -> Written:
-        """Send one request and return only these fields of the response; the rest never reaches Python."""
+        """Send one request, and return only the name, uid and revision. The rest never reaches Python."""
         written: tuple[str, str, int] = await self.wire.do(
             self.transport.request, method, path, body, content_type=content_type, form="written"
         )
@@ -288,7 +288,7 @@ class HttpClient:
         accept: str = "application/json",
         on_open: Callable[[], object] = lambda: None,
     ) -> AsyncIterator[bytes]:
-        """on_open: called when the server has accepted the request."""
+        """Yield the response body in chunks. `on_open` is called when the server has accepted the request."""
         chunks = await self.wire.do(self.transport.stream, _with_query(path, params), accept=accept)
         on_open()
         while (chunk := await self.wire.do(chunks.next)) is not None:

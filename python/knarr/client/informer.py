@@ -42,7 +42,7 @@ _BACKOFF_RECONNECT: Final = (
 )
 _BACKOFF_MAX: Final = 30.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
-_SHORT_WATCHES_MAX: Final = 100  # watches in a row
+_SHORT_WATCHES_MAX: Final = 100  # After this many short watches in a row, the informer backs off.
 _WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
 _FAILING: Final = 20.0  # seconds of failures before they are reported; a restart of the server takes less
 _RECOVERED: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
@@ -224,7 +224,7 @@ class Informer:
         try:
             async for chunk in self._stream(params):
                 self._revision = self._sink.chunk(chunk) or self._revision
-                del chunk  # or every quiet watch would keep its last one
+                del chunk  # Free it, or every idle watch would hold its last chunk.
         finally:
             if self._recovery is not None:
                 self._recovery.cancel()
@@ -316,7 +316,7 @@ class _ParsingSink(ABC):
         return revision
 
     def _apply_line(self, line: bytes) -> str:
-        """Returns the event's revision. It is read first, because a handler may change the object."""
+        """Apply one event, and return its revision. That is read first, because a handler may change the object."""
         event: Object = self._decoder.decode(line.decode())
         if event["type"] == "ERROR":
             raise of_status(event["object"])

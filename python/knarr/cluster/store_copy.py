@@ -71,7 +71,7 @@ def to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> 
         raise Refusal(str(cause), "nothing has changed here; see docs/etcd.md") from None
     earlier = latest_group(config)
     put_aside(config)
-    # etcd has its own feature level, at which an older version may run and copy the data back
+    # Allow the legacy CA again: etcd has its own feature level, so an older version may run and copy the data back.
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
     group_record.write(moved, Record(group_record.successor(moved.store_cluster, earlier)))

@@ -27,7 +27,7 @@ class StoreFiles:
 
     @classmethod
     def of(cls, config: Config) -> StoreFiles:
-        """Raises OSError for a directory that cannot be read, which is no proof of a loss."""
+        """List the store's files. An unreadable directory raises OSError, because it does not prove a loss."""
         try:
             names = os.listdir(config.paths.store)
         except (FileNotFoundError, NotADirectoryError):

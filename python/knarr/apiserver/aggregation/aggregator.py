@@ -62,11 +62,11 @@ class Aggregator:
             self._core.set_certificate(*((pki / f"front-proxy-client.{end}").read_bytes() for end in ("crt", "key")))
 
     def start(self) -> None:
-        """Call this after the first `look`."""
+        """Start to register local APIServices. Call this after the first `look`."""
         self._registration.start()
 
     def stop(self) -> None:
-        """Call this after the last `look`."""
+        """Stop all threads. Call this after the last `look`."""
         self._core.stop()
         self._registration.stop()
         monitors = [*self._monitors.values(), *self._stopping]

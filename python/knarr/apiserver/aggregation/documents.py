@@ -41,7 +41,7 @@ class RemoteDocuments:
 
 
 def download(fetch: Fetch, version: GroupVersion, before: RemoteDocuments | None) -> RemoteDocuments:
-    """Raises ConnectionError, UnusableError. An API without usable OpenAPI is still served."""
+    """Fetch discovery and OpenAPI. Broken OpenAPI is tolerated. Raises ConnectionError, DiscoveryError."""
     try:
         resources = [_parse_resource(each) for each in _fetch_resources(fetch, version)]
     except _MALFORMED as error:

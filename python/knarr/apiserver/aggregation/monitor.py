@@ -31,7 +31,7 @@ log = logging.getLogger("knarr.apiserver")
 _POLL_SECONDS: Final = 1.0  # How often the Service and its endpoints are read.
 _RECHECK_SECONDS: Final = 30.0  # How often a working server is checked, as in Kubernetes.
 _RETRY_SECONDS_MAX: Final = 8.0  # The back-off for a failing server doubles up to this.
-_ATTEMPTS: Final = 5  # each goes to the next endpoint, and one success is enough
+_ATTEMPTS: Final = 5  # Each attempt goes to the next endpoint, and one success is enough.
 _ANY_REVISION: Final = {"resourceVersion": "0"}  # such a read needs no leader
 
 
@@ -130,7 +130,7 @@ class Monitor(threading.Thread):
         try:
             local.request("update", *RESOURCE, "", desired["metadata"]["name"], "status", body=desired)
         except (Conflict, NotFound):
-            return  # it has changed, so `update` or `stop` follows
+            return  # The APIService has changed, so `update` or `stop` will be called.
 
     def _warn(self, message: str, error: str) -> None:
         if error != self._last_error and not self._ended:

@@ -69,7 +69,7 @@ def plan_writes(desired: Mapping[str, Object], existing: Mapping[str, Object], *
 
 
 class Registration:
-    """The writes have their own thread, because an admission webhook may hold them up."""
+    """Writes the local APIServices. It has its own thread, because an admission webhook may block the writes."""
 
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
@@ -80,7 +80,7 @@ class Registration:
         self._thread = threading.Thread(target=self._run, name="knarr-apiservices")
 
     def start(self) -> None:
-        """A single master has its APIServices when this returns."""
+        """Reconcile once, so that a single master has its APIServices on return, then start the thread."""
         self._reconcile()
         self._thread.start()
 

@@ -12,7 +12,7 @@ from knarr.apiserver.registry import Registry
 
 @dataclass(frozen=True, slots=True)
 class AuditOptions:
-    """policy, webhook: what the readers of `knarr.client.audit_files` return."""
+    """The audit settings. `policy` and `webhook` are JSON from the readers in `knarr.client.audit_files`."""
 
     policy: str
     log: LogFile | None = None

@@ -47,7 +47,7 @@ class Backend:
         self._thread.start()
 
     def stop(self) -> None:
-        """Deliver what waits, if that is possible within a few seconds."""
+        """Flush the queue, for at most a few seconds, and stop."""
         self.queue.close()
         self._stopping.set()
         self._thread.join(_STOP_SECONDS)
@@ -55,7 +55,7 @@ class Backend:
             log.error("audit events were lost", extra={"backend": self.name, "counted": lost})
 
     def status(self) -> dict[str, Any]:
-        """error: why the last delivery failed, or "". The counts are since the server's start."""
+        """The event counts since the server's start, and why the last delivery failed, if it did."""
         events, lost, waiting = self.queue.counts()
         since = self._writing_since
         stalled = since is not None and time.monotonic() - since > _STALLED_SECONDS
@@ -71,7 +71,7 @@ class Backend:
             self.queue.lose(lines.count(b"\n"))
 
     def _deliver(self, lines: bytes) -> bool:
-        """Returns False if it has given up, because the server stops."""
+        """Deliver events, with retries. Returns False if it gave up because the server is stopping."""
         wait = _RETRY_SECONDS[0]
         while lines:
             is_last_try = self._stopping.is_set()

@@ -15,7 +15,7 @@ _STAMP: Final = r"\d{4}-\d\d-\d\dT\d\d-\d\d-\d\d\.\d{3}"
 
 @dataclass(frozen=True, slots=True)
 class LogFile:
-    """rotated_max, days_max: which rotated files are kept; 0 means no limit."""
+    """An audit sink that writes a file. `rotated_max` and `days_max` limit the old files; 0 means no limit."""
 
     path: Path
     bytes_max: int
@@ -70,7 +70,7 @@ class LogFile:
         times = []
         for path in self.path.parent.iterdir():
             if match := pattern.fullmatch(path.name):
-                with suppress(ValueError):  # no date, so not ours
+                with suppress(ValueError):  # A name with an invalid date is not a rotated log.
                     times.append(datetime.strptime(match[1], "%Y-%m-%dT%H-%M-%S.%f").replace(tzinfo=UTC))
         return sorted(times, reverse=True)
 

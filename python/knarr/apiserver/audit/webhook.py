@@ -11,12 +11,12 @@ from knarr.client.errors import ApiError, ConnectionFailed
 
 _TIMEOUT_SECONDS: Final = 30.0
 _HEAD: Final = b'{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":['
-#: These codes are about the events. If they were sent again and again, no later event would ever arrive.
+#: These codes reject the events themselves. Retrying them would block all later events.
 _REJECTIONS: Final = (400, 413, 422)
 
 
 class Webhook:
-    """kubeconfig: what `read_webhook` returns."""
+    """An audit sink that posts events. `kubeconfig` is the result of `read_webhook`."""
 
     linger_seconds = 1.0
 

@@ -115,7 +115,7 @@ def add_missing_entries(found: Object, wanted: Object) -> Object | None:
     """`found` with the rules or subjects of `wanted` that it lacks; None where it lacks none."""
     field = "subjects" if "roleRef" in wanted else "rules"
     if wanted.get("aggregationRule"):
-        return None  # its rules are the aggregation controller's
+        return None  # The aggregation controller owns this role's rules.
     lacking = [each for each in wanted.get(field, []) if each not in (found.get(field) or [])]
     if not lacking:
         return None
@@ -164,7 +164,7 @@ def publish(local: Local, masters: list[str], port: int, members: Iterable[str] 
     """Write the Endpoints and the EndpointSlice of Service default/kubernetes. `members` lists the ADDRESS:PORT of all
     masters, even those that are down, so that hosts can forget removed ones."""
     if not masters or any(ip_address(each).is_loopback for each in masters):
-        return  # no pod could reach it there, and Kubernetes refuses such endpoints
+        return  # Pods cannot reach a loopback address, and Kubernetes rejects such endpoints.
     ports = [{"name": "https", "port": port, "protocol": "TCP"}]
     endpoints = {
         "apiVersion": "v1",
@@ -253,7 +253,7 @@ def create_missing(local: Local, wanted: Object) -> None:
 
 
 def create_or_update(local: Local, wanted: Object, fields: Iterable[str]) -> None:
-    """An existing object is updated only in `fields`."""
+    """Create an object or, if it exists, update only its `fields`."""
     found = local.get(wanted)
     if found is None:
         local.create(wanted)

@@ -71,7 +71,7 @@ def _try_lock(directory: Path) -> Iterator[bool]:
 
 
 class EncryptionManager:
-    """Methods raise KubeFileError for a problem with the key file, and OSError if the store fails."""
+    """Enables encryption and rotates keys. Methods raise KubeFileError for the key file, OSError for the store."""
 
     def __init__(self, store: _core.Store, file: KeyFile, options: Options) -> None:
         self._store, self._core, self._file = store, _core.Encryption(store), file
@@ -88,8 +88,8 @@ class EncryptionManager:
 
     @classmethod
     def open(cls, store: _core.Store, file: KeyFile, options: Options) -> EncryptionManager:
-        """Call this before anything else uses the store. Unless this master can read and write all Secrets, it closes
-        the store and raises OpenError."""
+        """Load the keys, before anything else uses the store. If this master cannot read and write all Secrets, close
+        the store and raise OpenError."""
         try:
             with translate_key_errors():
                 made = cls(store, file, options)
@@ -233,7 +233,7 @@ class EncryptionManager:
         return [Master(name, 0, name in running) for name in sorted({*running, *self._master_nodes()})]
 
     def _master_nodes(self) -> list[str]:
-        """etcd lists only the masters that are running. Those that are down still have their Node."""
+        """The names of the masters' Nodes. Unlike etcd's member list, they include masters that are down."""
         if self._local is None:
             raise OSError("the server is starting")
         nodes = self._local.request("list", "", "v1", "nodes", query={"labelSelector": _MASTER_LABEL})["items"]
@@ -253,7 +253,7 @@ class EncryptionManager:
 
     def _step(self) -> tuple[bool, str]:
         """Take this master's next step. Returns whether work remains, and an error message or ""."""
-        for secret in self._shared_keys():  # they can be replaced while the server runs
+        for secret in self._shared_keys():  # Reload them, because a rotation can replace them at runtime.
             self._core.add_key(secret)
         if not self._state().key:
             return False, ""
@@ -286,7 +286,7 @@ class EncryptionManager:
         if not state.change.was_plain or report.clean_since:
             self._store.purge(state.revision("rewritten"))
             return replace(report, purged=state.keyring)
-        # A backup that is being made may have plain values, and would look newer than the purge.
+        # Wait for a running backup: it may have unencrypted values, yet would look newer than the purge.
         with _try_lock(self._data_dir / _BACKUP_SCRATCH) as is_free:
             if not is_free:
                 return report
@@ -305,7 +305,7 @@ class EncryptionManager:
         return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
 
     def _step_as_leader(self, state: State) -> None:
-        """Take the leader's next step in a change. Its write wakes all masters for theirs."""
+        """Take the leader's next step in a key change. Its write wakes all masters for their own steps."""
         while not state.rewritten and self._core.rewrite(state.key, _BATCH_SIZE):
             if self._stopped.is_set() or self._state().key != state.key:
                 return
@@ -314,7 +314,7 @@ class EncryptionManager:
         if state.handover and not lacking:
             self._core.write({"keyring": self._core.keyring(self._key(state.key).secret, [])}, state.unchanged())
         elif not state.rewritten:
-            # Wait for those that are about to save the key, so that one purge is enough.
+            # Wait for masters that are about to save the key, so that one purge is enough.
             if not any(each.responds and not state.report(each).problem for each in lacking):
                 self._core.write({"rewritten": state.keyring.encode()}, state.unchanged())
         else:

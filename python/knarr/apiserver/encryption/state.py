@@ -27,7 +27,7 @@ class Change:
     """The progress of the latest key change."""
 
     purge: bool = True  # False while the cluster has the key that it was created with.
-    was_plain: bool = False  # Whether the cluster ever stored plain Secrets.
+    was_plain: bool = False  # Whether the cluster ever stored unencrypted Secrets.
     finished: bool = False
     down: list[str] = field(default_factory=list)  # The change waits for these unresponsive masters.
 
@@ -40,7 +40,7 @@ class Report:
     key: str = ""  # The current key in its key file.
     purged: str = ""  # The keyring for which it has purged old values.
     problem: str = ""
-    clean_since: float = 0.0  # The time of its first purge of plain Secrets.
+    clean_since: float = 0.0  # The time of its first purge of unencrypted Secrets.
     plain_copies: list[str] = field(default_factory=list)  # Its copies of the store from before that time.
 
 
@@ -59,7 +59,7 @@ def encode(record: Change | Report) -> bytes:
 
 
 def decode(kind: type[Record], value: bytes) -> Record:
-    """Fields of later releases are ignored."""
+    """Parse a record, ignoring fields that later releases have added."""
     found: dict[str, Any] = json.loads(value)
     return kind(**{each.name: found[each.name] for each in fields(kind) if each.name in found})
 

@@ -19,7 +19,7 @@ _STREAM_FIELDS: Final = ("uid", "container", "attempt", "component", "stream")
 
 
 class Cursor:
-    """started: the time of the request, in nanoseconds."""
+    """A followed search's position on one node. `started` is the time of the request, in nanoseconds."""
 
     def __init__(self, query: LogQuery, started: int) -> None:
         self._query = query
@@ -35,12 +35,12 @@ class Cursor:
         bounds = [self._query.since or 0]
         if self._newest:
             bounds.append(parse_nanoseconds(self._newest) - OVERLAP_NANOSECONDS)
-        if self._query.tail is not None:  # what the tail has left out stays out
+        if self._query.tail is not None:  # Do not fetch lines from before the tail.
             bounds.append(min(parse_nanoseconds(self._oldest), self._started) if self._oldest else self._started)
         return replace(self._query, since=max(bounds) or None, tail=None)
 
     def is_new(self, line: Record) -> bool:
-        """Call it once for each line that arrives. Raises NodeError for an impossible time."""
+        """Record an arriving line, and return whether it is new. Raises NodeError for an invalid time."""
         time: str = line["time"]
         stream = hash(repr([line.get(name) for name in _STREAM_FIELDS]))
         if stream in self._to_skip:
@@ -55,7 +55,7 @@ class Cursor:
         last, count = self._delivered.pop(stream, ("", 0))
         self._delivered[stream] = (time, 1) if time > last else (last, count + (time == last))
         if len(self._delivered) > _STREAMS_MAX:
-            del self._delivered[next(iter(self._delivered))]  # the one that has been silent for longest
+            del self._delivered[next(iter(self._delivered))]  # Evict the least recently active stream.
         return True
 
 

@@ -33,7 +33,7 @@ _NOTICES_REMEMBERED: Final = 32
 
 
 class FanOut:
-    """bytes_max: the memory for lines that wait for their turn."""
+    """Runs one search on all nodes. `bytes_max` limits the memory for lines that wait to be merged."""
 
     def __init__(self, query: LogQuery, nodes: NodeList, read: Read, bytes_max: int) -> None:
         self._query, self._nodes, self._read, self._bytes_max = query, nodes, read, bytes_max
@@ -49,7 +49,7 @@ class FanOut:
         self._partial = False
 
     async def run(self) -> AsyncGenerator[bytes, None]:
-        """Chunks of whole records."""
+        """Run the search, and yield chunks of whole records."""
         left = self._query.limit
         try:
             async with aclosing(self._items()) as items:

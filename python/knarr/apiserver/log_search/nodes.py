@@ -25,15 +25,15 @@ from knarr.logs.query import LogQuery
 Address = tuple[str, int]
 
 SILENCE_SECONDS_MAX = 10.0
-"""A node sends a keep-alive every two seconds."""
+"""The timeout of a read. A node sends a keep-alive every two seconds."""
 LIST_SECONDS = 2.0
 _LIST_PAUSE_FACTOR: Final = 500
-"""A search spends at most one part in this many on listing nodes."""
+"""The pause between two lists of the nodes is at least this multiple of the CPU time that a list took."""
 _ERROR_BYTES_MAX: Final = 300
 
 
 class NodeList:
-    """The nodes to search, without hollow ones. only: the name of one. Raises StatusError if that does not exist."""
+    """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if it is missing."""
 
     def __init__(self, local: Local, only: str) -> None:
         self._local, self._only = local, only
@@ -42,7 +42,7 @@ class NodeList:
         self._read()
 
     def refresh(self) -> None:
-        """Cheap enough to call often."""
+        """List the nodes again if that is due. It is cheap enough to call often."""
         if time.monotonic() >= self._due:
             try:
                 self._read()

@@ -40,7 +40,7 @@ class NodeError(Exception):
 
 
 class Notice(NamedTuple):
-    """lines: how many are missing; 0 if that is unknown."""
+    """Tells the client about missing lines. `lines` is their count, or 0 if that is unknown."""
 
     node: str
     reason: str
@@ -156,7 +156,7 @@ def _source_fields(text: bytes) -> bytes:
 
 
 def _parse(text: bytes) -> Record:
-    """Empty for anything but a JSON object."""
+    """Parse a JSON object. Any other text gives an empty record."""
     try:
         record = _DECODER.decode(text.decode())
     except (ValueError, RecursionError):

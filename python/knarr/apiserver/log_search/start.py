@@ -20,7 +20,7 @@ _response = partial(StreamedResponse, "log searches", "application/x-ndjson", ke
 
 
 def start(server: RouteContext, query: LogQuery) -> StreamedResponse:
-    """Raises StatusError."""
+    """Start a search in the external store if there is one, otherwise on the nodes. Raises StatusError."""
     if server.logs.store is not None:
         from knarr.apiserver.log_search import victorialogs
 

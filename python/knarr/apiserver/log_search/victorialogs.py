@@ -124,7 +124,7 @@ class _Client:
         return found
 
     async def _page(self, text: str, size: int) -> tuple[list[Row], float]:
-        """The rows, and how full the page is. From 1 on, some may be missing."""
+        """The rows, and how full the page is as a fraction. At 1 or more, rows may be missing."""
         rows, read = await self._rows(f"{text} | limit {size}", PAGE_BYTES_MAX)
         return rows, max(len(rows) / size, read / PAGE_BYTES_MAX)
 
@@ -167,7 +167,7 @@ class _Client:
 
 
 class _Search:
-    """With follow, it asks each second which batches have arrived, and fetches those. VictoriaLogs' own live tail goes
+    """One search. With follow, it polls each second for new batches, and fetches them. VictoriaLogs' own live tail goes
     by the time of the lines, and so loses those of a node that ships late."""
 
     def __init__(self, client: _Client, query: LogQuery) -> None:

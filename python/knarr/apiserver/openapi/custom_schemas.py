@@ -22,7 +22,7 @@ _INT_OR_STRING: Final = [{"type": "integer"}, {"type": "string"}]
 
 
 def name(kind: Mapping[str, Any]) -> str:
-    """`com.example.stable.v1.CronTab`"""
+    """The name of a kind's schema, such as `com.example.stable.v1.CronTab`."""
     group = ".".join(reversed(kind["group"].split(".")))
     return f"{group}.{kind['version']}.{kind['kind']}"
 
@@ -71,7 +71,7 @@ def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, 
         )
 
     if not schema or (version == 2 and schema.get(_PRESERVE)):
-        # kubectl would refuse every field beside those that are listed.
+        # Publish no properties, because kubectl would reject every field that is not listed.
         one: Object = {"type": "object"}
     else:
         one = _convert(version, schema)

@@ -221,7 +221,7 @@ def requested_keys(server: RouteContext, name: str, address: str, body: Object) 
     files = sorted(leaf.file for leaf in node_leaves(name, address))
     if not isinstance(requests, dict) or sorted(requests) != files:
         raise StatusError.bad_request(f"requests must be {', '.join(files)}")
-    # each master's own certificate contains only its own names
+    # Add the members' names and addresses, because this master's certificate contains only its own.
     members = server.store.members()[1]
     addresses = [each["address"].rpartition(":")[0].strip("[]") for each in members]
     require_unused_identity(server, name, address, [*(each["name"] for each in members), *addresses])

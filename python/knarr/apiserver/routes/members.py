@@ -63,7 +63,7 @@ def remove(server: RouteContext, request: Request) -> Response:
     found = require_removable(server, name)
     revokes = "leaving" not in request.query and not is_on_etcd(server)
     has_others = any(each["voter"] and each["name"] != name for each in server.store.members()[1])
-    if revokes and has_others and is_this_member(server, found):  # afterwards this server cannot write
+    if revokes and has_others and is_this_member(server, found):  # Revoke while it can still write.
         hosts.revoke(server.local, name, is_master=True)
     try:
         server.store.remove_member(found["id"])
@@ -77,7 +77,7 @@ def remove(server: RouteContext, request: Request) -> Response:
 
 
 def revoke(server: RouteContext, name: str) -> None:
-    """The removed member may have been the leader, so wait for the next one. Raises StatusError."""
+    """Revoke a removed member's credentials. It may have led, so retry during the election. Raises StatusError."""
     end = time.monotonic() + ELECTION_SECONDS_MAX
     while True:
         try:

@@ -15,11 +15,11 @@ from knarr.cluster.settings.validation import validate
 
 POLL_SECONDS = 2.0
 SETTLE_SECONDS = 10.0  # how long a new address must last; a link that comes back with its old one changes nothing
-JUMP_SECONDS_MIN = 60.0  # tokens and certificates tolerate less than this
+JUMP_SECONDS_MIN = 60.0  # Tokens and certificates tolerate smaller jumps.
 
 
 class ClockWatch:
-    """Compares the wall clock with the monotonic one. So a host that wakes from sleep has jumped too."""
+    """Detects jumps of the wall clock against the monotonic clock. Waking from sleep counts as a jump."""
 
     def __init__(self) -> None:
         self.offset = time.time() - time.monotonic()
@@ -42,7 +42,7 @@ class AddressWatch:
         self.since = 0.0
 
     def new_address(self, config: Config, now: float) -> str | None:
-        """The address to move to, once it has lasted. now: monotonic seconds."""
+        """The address to move to, once it has been stable for long enough. `now` is in monotonic seconds."""
         candidate = self._candidate(config)
         if candidate != self.candidate:
             self.candidate, self.since = candidate, now

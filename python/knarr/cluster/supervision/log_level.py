@@ -25,7 +25,7 @@ def read(config: Config) -> str:
 
 
 def override(config: Config, level: str) -> None:
-    """Raises OSError."""
+    """Set the log level of all of this host's processes. Raises OSError."""
     write_private(config.paths.log_level, level.encode())
 
 

@@ -50,7 +50,7 @@ STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
 SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this and STOP_SECONDS_MAX
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
-START_TRIES_MAX = 3  # for a role that has never served; more attempts would only keep the caller waiting
+START_TRIES_MAX = 3  # For a role that has never served. More attempts would only keep the caller waiting.
 STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
 RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
 RENEWAL_RETRY_SECONDS = 60.0
@@ -222,11 +222,11 @@ class Supervisor:
                 self.start_again(role)
 
     def follow_address(self) -> bool:
-        """Returns whether the settings have a new address."""
+        """Move to the host's new address, if it has one. Returns whether the settings changed."""
         try:
             if (node_ip := self.address_watch.new_address(self.config, time.monotonic())) is None:
                 return False
-            self.stop_renewal()  # it holds the directory's lock, and has the old address
+            self.stop_renewal()  # The renewal holds the directory's lock, and uses the old address.
             before, self.config = self.config, host_watch.move(self.config, node_ip)
         except (Refusal, OSError) as cause:
             log.warning("cannot move to a new address, and will try again", extra={"error": str(cause)})
