@@ -95,7 +95,7 @@ def is_endpoint(pod: Pod, service: Service, *, terminating: bool) -> bool:
 
 
 class PortEncoder:
-    """The ports of pods as endpoints of one Service, as JSON. Pods with the same numbers share the work."""
+    """Encodes each pod's endpoint ports for one Service as JSON. Results are cached by port numbers."""
 
     def __init__(self, service: Service) -> None:
         self._service = service

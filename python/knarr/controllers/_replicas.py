@@ -145,7 +145,7 @@ class Replicas:
             return plan
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
-            return Plan(claims)  # the counts depend on them, and their changes wake the key again
+            return Plan(claims)  # the counts depend on these writes, which wake the key again
         work = _Work(self.resource, views, plan, found, selector, now)
         active = [
             alike for alike in views.counts(PodGroup).of(found.uid, selector, found.namespace) if _is_active(alike)

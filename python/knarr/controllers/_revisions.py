@@ -74,7 +74,7 @@ class LatestRevision:
 
     name: str
     hash: str  # the end of its name
-    collisions: int  # how many other names were taken
+    collisions: int  # the number of name collisions
     duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 
 
@@ -95,7 +95,7 @@ def data_of(template: dict[str, Any] | None) -> Object:
 
 
 def _without_nulls(value: Any) -> Any:
-    """Kubernetes before 1.34 wrote `creationTimestamp: null` into revisions. They still stand for the same template."""
+    """Drop null fields for comparison: Kubernetes before 1.34 wrote `creationTimestamp: null` into revisions."""
     if isinstance(value, dict):
         return {key: _without_nulls(held) for key, held in value.items() if held is not None}
     return [_without_nulls(held) for held in value] if isinstance(value, list) else value

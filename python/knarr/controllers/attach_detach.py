@@ -186,8 +186,8 @@ def _attach(views: Views, plan: Plan, key: str, demands: list[Demand]) -> None:
 
 
 def _is_attached_elsewhere(views: Views, demand: Demand) -> bool:
-    """The view may lack an attachment that was just created for another key, so the server is asked too. There
-    is one worker, so none is created between this request and the write."""
+    """Whether the volume is attached to another node. The view may lack a new attachment, so the server is asked too.
+    There is only one worker, so no attachment is created between this request and the write."""
     known = (
         *views[Attachment].with_field("spec.source.persistentVolumeName", demand.volume.name),
         *views[Attachment].with_field(f"metadata.annotations['{VOLUME_KEY}']", demand.unique_name),
@@ -276,7 +276,7 @@ def _progress_events(demand: Demand, attachment: Attachment, listed: bool) -> li
 
 
 def _may_detach(plan: Plan, node: Node | None, volume: str, unneeded_seconds: float) -> bool:
-    """A node that was deleted cannot tell whether it still uses the volume."""
+    """Whether the volume may be detached now. A deleted node cannot report its unmount, so the timeout applies."""
     if node is not None:
         if volume not in (node.in_use or ()) or any(taint["key"] == _OUT_OF_SERVICE for taint in node.taints or ()):
             return True

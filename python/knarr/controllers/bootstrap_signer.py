@@ -25,7 +25,7 @@ _NAME: Final = "cluster-info"
 _TOKEN_TYPE: Final = "bootstrap.kubernetes.io/token"
 _SIGNATURE: Final = "jws-kubeconfig-"
 _MANAGED: Final = "knarr.dev/managed"
-"""An annotation of the ConfigMap that this controller has created. Any other keeps its kubeconfig."""
+"""Marks a ConfigMap that this controller created. Without this annotation, its kubeconfig is never rewritten."""
 _RETRY_SECONDS: Final = 5.0
 
 
@@ -42,7 +42,7 @@ class Secret(NamedTuple):
 
 
 class ConfigMap(NamedTuple):
-    """A row cannot hold the signatures, whose keys vary, without holding the data of all ConfigMaps."""
+    """A ConfigMap without its signatures: their keys vary, so the view would have to store every ConfigMap's data."""
 
     namespace: str
     name: str

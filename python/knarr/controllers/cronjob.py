@@ -69,7 +69,7 @@ class _LastSchedule(NamedTuple):
     uid: str
     schedule: str | None
     zone: str | None
-    changed: int = 0  # when it replaced another one; 0 if unknown
+    changed: int = 0  # when the schedule last changed; 0 if unknown
 
 
 @dataclass(slots=True)
@@ -107,7 +107,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     work = _Work(views, plan, cronjob, jobs, now.timestamp(), cronjob.spec or {}, status, active)
     _check_active(work)
     _record_jobs(work)
-    # The times are read from the Jobs, so those stay until the status has them. Its change wakes this key again.
+    # Keep old Jobs until the status has recorded their times. The status write wakes this key again.
     if not work.changes:
         _clean_up(work)
     observed = _status_writes(work)
@@ -185,7 +185,7 @@ def _scheduled_time(cronjob: CronJob, job: ChildJob) -> datetime | None:
 
 
 def _time(work: _Work, name: str) -> datetime | None:
-    """A time of the new status."""
+    """A timestamp field of the status, including pending changes."""
     return time_or_none(work.changes.get(name) or work.status.get(name))
 
 

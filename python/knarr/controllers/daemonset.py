@@ -44,7 +44,7 @@ class _Work:
     now: datetime
     nodes: list[Node]
     pods: dict[str, list[Pod]]  # by their node
-    wanted: set[str] = field(default_factory=set)  # nodes that should have one
+    wanted: set[str] = field(default_factory=set)  # nodes that should run a pod
     staying: set[str] = field(default_factory=set)  # nodes whose pods may stay
 
     def add_event(self, reason: str, message: str, *, warning: bool) -> None:
@@ -89,8 +89,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _count_refusals(work: _Work, key: str, step: Step, refusals: Counter[str]) -> None:
-    """A refused write ends the plan, and admission may refuse only some nodes. So the nodes of a failed step go after
-    the others next time, and its first node goes last. Kubernetes gets there by taking nodes in a random order."""
+    """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all). A
+    rejection ends the plan, and admission may reject only some nodes. Kubernetes uses a random order instead."""
     nodes = [*step.create, *(pod.target for pod in step.delete)]
     if not nodes:
         work.views.memory.pop(key, None)
@@ -148,7 +148,7 @@ def _claim_pods(views: Views, plan: Plan, found: DaemonSet) -> list[Pod]:
 
 
 def _by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
-    """Bound pods first, then the oldest. A pod that has ended and is being deleted is ignored."""
+    """Group pods by node: bound pods first, then the oldest. Skips ended pods that are being deleted."""
     on_nodes: dict[str, list[Pod]] = {}
     for pod in sorted(pods, key=lambda pod: (not pod.node, pod.created or "", pod.name)):
         if pod.target and not (pod.ended and pod.deleted):
@@ -170,7 +170,7 @@ def _sync_nodes(work: _Work) -> Step:
         else:
             step.delete += [pod for pod in pods if pod.deleted is None]
     there = {node.name for node in work.nodes}
-    # Nobody will bind these pods any more, and nobody else deletes them.
+    # Delete unbound pods whose node is gone: they cannot be scheduled, and nothing else removes them.
     lost = (pod for node, pods in work.pods.items() if node not in there for pod in pods)
     step.delete += [pod for pod in lost if not pod.node and pod.deleted is None]
     return step
@@ -271,7 +271,7 @@ def _write_status(work: _Work) -> None:
     found, before = work.found, work.found.status or {}
     there = {node.name for node in work.nodes} & work.pods.keys()
     first = [work.pods[node][0] for node in there & work.wanted]
-    # Not only the first pod of each node: an update with a surge waits for the second one.
+    # Check all pods, because a surge update waits for the second pod of a node.
     waits = {pod.uid: pod.wait(found, work.now) for pods in work.pods.values() for pod in pods}
     if later := [wait for wait in waits.values() if wait]:
         work.requeue(min(later) + 0.01)
@@ -289,7 +289,7 @@ def _write_status(work: _Work) -> None:
     }
     if any((before.get(name) or 0) != value for name, value in status.items()):
         if not status["collisionCount"]:
-            del status["collisionCount"]  # as in Kubernetes, where the first one has no delay
+            del status["collisionCount"]  # omitted while zero, as in Kubernetes
         work.plan.writes.append(
             Write(
                 "patch",

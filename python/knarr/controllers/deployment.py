@@ -51,7 +51,7 @@ class _Work:
     sets: list[ReplicaSet]
     new: ReplicaSet | None
     old: list[ReplicaSet]
-    conditions: list[Object]  # the new ones
+    conditions: list[Object]  # the conditions of the new status
     collisions: int  # status.collisionCount
     now: datetime
     waiting: bool = False
@@ -82,7 +82,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     sets, adopting = _claim_sets(views, plan, deployment, selector)
     if adopting:
-        # One of them may be the new set, so decide nothing else before they are adopted.
+        # An orphan may be the new ReplicaSet, so decide nothing else until adoption is done.
         return plan
     new = rollout.find_new(deployment, sets)
     old = [row for row in sets if new is None or row.uid != new.uid]
@@ -203,7 +203,7 @@ def _record_progress(work: _Work, reason: str, message: str) -> None:
 
 
 def _create(work: _Work, revision: int) -> None:
-    """A new, sized set. If another object has its name, the collision count is increased, which changes the name."""
+    """Plan the creation of the new ReplicaSet. If its name is taken, raise the collision count to get another."""
     deployment = work.deployment
     spec = deployment.spec or {}
     template = spec.get("template") or {}
@@ -339,7 +339,7 @@ def _add_patch(work: _Work, row: ReplicaSet, body: Object, event: Event | None =
 
 
 def _patch_writes(work: _Work) -> list[Write]:
-    """Sets grow after the others have shrunk, so that the total stays within the surge whichever write fails."""
+    """The ReplicaSet patches. Scale-downs go first, so the total stays within the surge whichever write fails."""
     return [
         Write(
             "patch",
@@ -385,7 +385,7 @@ def _write_status(work: _Work, *, rolling: bool) -> None:
     if rolling:
         new = work.new.name if work.new else work.created
         work.plan.requeue_after = status.rollout_conditions(deployment, new, work.sets, after, work.now)
-    if work.waiting:  # no set changes when the last old pod is gone
+    if work.waiting:  # poll, because no ReplicaSet changes when the last old pod is gone
         work.plan.requeue_after = _OLD_PODS_PERIOD
     before = deployment.status or {}
     same = (
@@ -397,7 +397,7 @@ def _write_status(work: _Work, *, rolling: bool) -> None:
         same = False
     body: Object = {"status": after}
     if work.revision and (deployment.annotations or {}).get(REVISION) != work.revision:
-        # Write it with the status, because a write to the object itself would create a new generation.
+        # Write the annotation with the status, because a write to the object itself would bump the generation.
         body["metadata"] = {"annotations": {REVISION: work.revision}}
         same = False
     if not same:

@@ -133,8 +133,8 @@ def _save_evictions(views: Views, key: str, dropped: dict[str, str], now: dateti
 
 
 def _late_evictions(dropped: dict[str, str], status: Object, pods: list[Pod], now: datetime) -> dict[str, str]:
-    """The remembered evictions whose pods have reached the view only now. A pod from the second of the eviction is
-    taken for the replacement."""
+    """The remembered evictions whose pods have only now reached the view. A pod created in the same second as the
+    eviction is assumed to be the replacement."""
     listed = status.get("disruptedPods") or {}
     return {
         pod.name: time

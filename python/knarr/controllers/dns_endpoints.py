@@ -22,7 +22,7 @@ _LABELS: Final = {"kubernetes.io/service-name": _SERVICE, "endpointslice.kuberne
 _PORTS: Final = [{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53, "protocol": "TCP"}]
 _NODE: Final = "knarr.dev/node"
 _RECHECK_SECONDS: Final = 60.0
-"""A change of the Service does not wake the masters' keys, because that would wake those of all nodes."""
+"""The polling interval. The Service is polled, because watching it would wake the keys of all nodes."""
 
 
 class Node(NamedTuple):

@@ -42,7 +42,7 @@ _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _ENDPOINTS_MAX: Final = 100
 _ZONES_SECONDS: Final = 30.0  # nodes do not wake Services, so those that depend on the zones' CPUs check them again
 _BATCHING_NODES_MIN: Final = 1000
-_NODES_PER_SECOND: Final = 3000  # per Service: with 30,000 nodes, it is written every 10 s
+_NODES_PER_SECOND: Final = 3000  # each Service's batching delay is 1 s per this many nodes
 
 
 class Slice(NamedTuple):
@@ -242,7 +242,7 @@ def _body(
 
 
 def _labels(service: Service) -> dict[str, str]:
-    """The Service's labels, and the owner reference."""
+    """The slice's labels: those of the Service, plus the service-name, managed-by and headless labels."""
     reserved = {_SERVICE, _MANAGED_BY, _HEADLESS}
     labels = {key: value for key, value in (service.labels or {}).items() if key not in reserved}
     labels |= {_SERVICE: service.name, _MANAGED_BY: MANAGER}

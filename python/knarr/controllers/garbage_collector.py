@@ -73,8 +73,8 @@ def _own_dependents(views: Views, owner: Meta) -> list[GraphNode]:
 
 
 def _check_owners(views: Views, plan: Plan, found: GraphNode, gone: str = "") -> None:
-    """An object that is not being deleted and has owners. gone: the uid of an owner whose deletion was seen. Another
-    owner that no view knows may be newer than the view, so the server is asked before anything is deleted."""
+    """Delete the object if all its owners are gone. gone: the uid of an owner whose deletion was seen. Any other owner
+    that is missing from the views may just be new, so the server is asked before anything is deleted."""
     row = found.row
     if row.deleted is not None:
         return
@@ -167,15 +167,14 @@ def _delete_in_foreground(views: Views, plan: Plan, found: GraphNode) -> None:
     if not blocking:
         plan.writes.append(_remove_finalizer(found, _FOREGROUND))
     elif _in_cycle(views, found.row.uid):
-        # They wait for each other in a circle, so this one stops blocking its owners, and the first of them can be
-        # deleted.
+        # Break the ownership cycle: this object stops blocking its owners, so that they can be deleted.
         plan.writes.append(_unblock_owners(found))
     else:
         plan.report.append(f"{len(blocking)} dependents block")
 
 
 def _in_cycle(views: Views, uid: str) -> bool:
-    """Whether the objects that block this one (all of them in foreground deletion) are, in the end, blocked by it."""
+    """Whether the object is part of a cycle of foreground deletions that block each other."""
     seen, pending = {uid}, [uid]
     while pending:
         owner = pending.pop()
@@ -241,7 +240,7 @@ def _remove_finalizer(found: GraphNode, finalizer: str) -> Write:
 
 
 def _delete(found: GraphNode, policy: str, group: int) -> Write:
-    """Check the revision too: if its owners have changed meanwhile, decide again."""
+    """A deletion that is conditional on the revision, so that a change of owners leads to a new decision."""
     resource, row = found
     return Write(
         "delete",

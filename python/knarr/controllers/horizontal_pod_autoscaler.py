@@ -182,7 +182,7 @@ def _rescale(
     metrics: list[Object],
     why: str,
 ) -> Plan:
-    """The new scale, then the status. If the scale is refused, the status reports that."""
+    """Plan the scale write, then the status write. If scaling is rejected, the status reports the error."""
     current, desired = change
     hpa, before = check.hpa, list(check.conditions)
     message = f"the HPA controller was able to update the target scale to {desired}"

@@ -26,8 +26,8 @@ from knarr.controllers.runtime.plan import Event, Plan, Write, reference, slow_s
 from knarr.controllers.runtime.wakes import ItsController, Itself, SelectedBy
 from knarr.kits.text.timestamps import time_or_none
 
-_BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst
-# A reconcile of a large Job looks at all its pods, so it may create one new pod for this many.
+_BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
+# A reconcile of a large Job reads all its pods, so it may create one new pod per this many existing pods.
 _PODS_PER_CREATION: Final = 20
 # The delay until the next reconcile: one second per this many pods, because with thousands of pods some end all the
 # time. A reconcile takes a tenth of that.
@@ -180,7 +180,7 @@ def _exceeds_restart_limit(views: Views, count: JobState, plan: Plan, restarts: 
 
 
 def _is_complete(count: JobState, numbers: PodCounts) -> bool:
-    """Without a number of completions, one success is enough once all pods have ended."""
+    """Whether enough pods have succeeded and none is active. Without `completions`, one success is enough."""
     return numbers.active == 0 and count.successes >= (1 if count.completions is None else count.completions)
 
 

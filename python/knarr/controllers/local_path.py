@@ -91,7 +91,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
-    """One step at a time, because each write names the volume's revision. The write wakes the key again."""
+    """Plan only the volume's next step, because each write is conditional on its revision and wakes the key again."""
     if volume.annotation(PROVISIONED_BY) != NAME:
         return
     _remove(views, plan, volume)
@@ -124,7 +124,7 @@ def _mark_listed(views: Views, plan: Plan, node: Node, only: str = "") -> None:
 
 
 def _mark_used(views: Views, plan: Plan, pod: Pod) -> None:
-    """Agents of earlier releases list no volumes. A hollow node runs pods without creating their folders."""
+    """Mark a started pod's volumes as created, for older agents that list none. Hollow nodes create no folders."""
     node = views[Node].get("", pod.node or "")
     if pod.phase not in ("Running", "Succeeded") or node is None or (node.runtime or "").startswith("hollow:"):
         return
@@ -206,7 +206,7 @@ def _provision(views: Views, plan: Plan, claim: Claim) -> None:
 
 
 def _expand(plan: Plan, claim: Claim, volume: Volume) -> None:
-    """A folder has no size, so the requested one is only recorded."""
+    """Raise the volume's capacity to the request. A folder has no size limit, so only the number changes."""
     is_bound = claim.phase == "Bound" and claim.volume_name == volume.name and volume.is_for(claim)
     is_small = amount(volume.get("capacity"), "storage") < amount(claim.requests, "storage")
     if is_bound and is_small and volume.annotation(PROVISIONED_BY) == NAME:
@@ -214,8 +214,8 @@ def _expand(plan: Plan, claim: Claim, volume: Volume) -> None:
 
 
 def _remove(views: Views, plan: Plan, volume: Volume) -> None:
-    """Remove the folder first, because a volume that is gone triggers nothing. If the node is gone, so is the folder; a
-    hollow node without a server has no real one."""
+    """Remove a released volume's folder, then the volume, because a deleted volume triggers no retry. The folder is
+    skipped if the node is gone, or is a hollow node without a server."""
     if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete":
         return
     if not volume.claim_uid:
@@ -232,7 +232,7 @@ def _remove(views: Views, plan: Plan, volume: Volume) -> None:
     if claim is None or claim.volume_name in (None, "", volume.name):
         plan.writes.append(require_claim_gone(volume))
     elif volume.name != f"pvc-{claim.uid}" or volume.annotation(CREATED):
-        # Somebody has pointed a used volume at a claim that has another one. Its data stays as long as that claim.
+        # This volume was pointed at a claim that is bound to another volume. Keep its data while the claim exists.
         plan.requeue_after = _RECHECK_SECONDS
         return
     # The empty patch fails if the volume has changed since, for example to the policy Retain.
@@ -289,7 +289,7 @@ def _host(volume: Volume) -> str:
 
 
 def _mark_released(node: Node, volume: Volume, value: str | None, group: int) -> Write:
-    """A node may not read a volume that none of its pods uses. It removes only those that its Node object names."""
+    """Set or clear the Node annotation that permits a volume's removal. A node may not read unused volumes itself."""
     body = {"metadata": {"annotations": {_RELEASED + volume.name: value}}}
     return Write("patch", NODES, "", node.name, body, group=group)
 
@@ -311,7 +311,7 @@ CONTROLLER = Controller(
                 Every(Claim, with_field=_PENDING, fields=("metadata.annotations['knarr.dev/volumes']",)),
             ),
         ),
-        # both persistentVolumeClaim and volumeClaimTemplate
+        # "Claim" matches both persistentVolumeClaim and volumeClaimTemplate.
         Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
     ),
     writes=(

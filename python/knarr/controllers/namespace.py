@@ -136,7 +136,7 @@ def _is_established(row: Definition) -> bool:
 
 
 def _age(found: Namespace, now: datetime) -> float:
-    """Seconds since the deletion. Most namespaces are empty within seconds, so early checks are more frequent."""
+    """The delay until the next check: a quarter of the time since deletion, as most namespaces empty within seconds."""
     since = parse_time(found.deleted) if found.deleted else now
     return max(_POLL_SECONDS, (now - since).total_seconds() / 4)
 
@@ -145,8 +145,8 @@ def _conditions(
     views: Views, found: Namespace, remaining: list[tuple[str, list[Meta]]], errors: str, now: datetime
 ) -> list[Object]:
     """The five conditions of a terminating namespace."""
-    # Objects without finalizers disappear immediately, except pods. The core group has an empty name, and its dot
-    # stays.
+    # Objects without finalizers disappear immediately, except pods. Core resources are named with a trailing dot,
+    # because their group is empty.
     staying = {
         name if "." in name else f"{name}.": sum(bool(row.finalizers) or name == "pods" for row in rows)
         for name, rows in remaining

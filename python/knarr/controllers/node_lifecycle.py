@@ -73,7 +73,7 @@ class Node(NamedTuple):
 
 
 class ZoneMember(NamedTuple):
-    """A Node, for counting all of them."""
+    """The fields of a Node that are needed to compute the health of its zone."""
 
     namespace: str
     name: str
@@ -125,7 +125,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     left = _grace_left(views, node, seen, key, now)
     plan.requeue_after = _PERIOD if left < 0 else min(left + _MARGIN, _grace(views) * _CHECK_FRACTION)
     if left < 0 and state != "Unknown":
-        # The rest follows when the view has this write: the node may have reported meanwhile.
+        # Taints and pods are handled once the view has this write, because the node may report meanwhile.
         plan.writes.append(_mark_unknown(node, now))
         return plan
     unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
@@ -191,8 +191,8 @@ def _grace(views: Views) -> float:
 
 
 def _grace_left(views: Views, node: Node, seen: dict[str, NodeHealth], key: str, now: datetime) -> float:
-    """Seconds that the node may stay silent; negative if it has been silent for too long. Its first appearance counts
-    as a sign, unless it has neither a status nor a Lease."""
+    """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
+    unless it has neither a status nor a Lease."""
     lease = views[Lease].get("kube-node-lease", node.name)
     ready = condition(node.conditions, "Ready") or {}
     before = seen[key] if key in seen and seen[key].uid == node.uid else None
@@ -217,7 +217,7 @@ def _heartbeat_time(before: NodeHealth, renewed: str | None, now: datetime) -> d
 
 
 def _unknown_conditions(node: Node, now: datetime) -> list[Object]:
-    """The kubelet's conditions, set to Unknown. Conditions that already are stay unchanged."""
+    """The node's conditions, with those of the kubelet set to Unknown unless they already are."""
     time = format_time(now)
     after = list(node.conditions or ())
     for kind in _KUBELET_CONDITIONS:

@@ -154,8 +154,8 @@ class _Binder:
         self.plan.writes.append(replace(write, on_success=_event(claim, reason, text, "Warning")))
 
     def _sync_prebound(self, claim: Claim) -> None:
-        """A free volume must fit. Otherwise the claim could get, and later delete, the data of a class that its quota
-        does not allow."""
+        """Bind a claim to the volume that it names. A free volume must still match, or the claim could get, and later
+        delete, the data of a class that its quota does not allow."""
         volume = self._views[Volume].get("", claim.volume_name or "")
         if volume is None:
             self._keep_pending(claim)
@@ -204,8 +204,8 @@ class _Binder:
             self.plan.writes.append(_claim_status(claim, {"phase": "Pending", **_WITHOUT_VOLUME}))
 
     def _bind(self, claim: Claim, volume: Volume) -> None:
-        """The remaining writes until both are bound. The volume is first, because only one claim can take it. A write
-        that follows another one to the same object cannot name a revision."""
+        """Plan the remaining writes of a binding. The volume goes first, because only one claim can take it. A second
+        write to the same object cannot be conditional on a revision."""
         self._taken.add(volume.name)
         writes = self.plan.writes
         is_taken_now = volume.claim_uid != claim.uid or not volume.is_for(claim)
@@ -252,8 +252,8 @@ class _Binder:
             self._unbind(volume)
 
     def _unbind(self, volume: Volume) -> None:
-        """Its claim has another volume, which is final. Only a volume that was created for the claim is released. One
-        that was chosen for it, or that was bound or available before, may hold data."""
+        """Detach a volume whose claim is bound to another volume. It is released only if it was provisioned for the
+        claim. A volume that was matched to the claim, or was bound or available before, may hold data."""
         is_new = volume.has(PROVISIONED_BY) and volume.phase not in ("Bound", "Available")
         if volume.has(BOUND_BY_CONTROLLER):
             body: Object = {"metadata": {"annotations": {BOUND_BY_CONTROLLER: None}}, "spec": {"claimRef": None}}
@@ -311,7 +311,7 @@ def _status_changes(claim: Claim, volume: Volume) -> Object:
 
 
 def _reclaim_failure(volume: Volume) -> Event | None:
-    """A provisioner deletes its own volumes. Nobody here deletes or empties other volumes."""
+    """A warning if the reclaim policy cannot be carried out. Only a volume's provisioner can delete it."""
     policy, provisioner = volume.get("persistentVolumeReclaimPolicy"), volume.annotation(PROVISIONED_BY)
     if volume.annotation(_MIGRATED_TO):
         return None

@@ -59,7 +59,7 @@ class Pod(NamedTuple):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """key: ignored, because all pods are checked; the deletion of a node only triggers the check earlier."""
+    """Check all pods, whatever the key. The deletion of a node only triggers the check earlier."""
     plan = Plan(requeue_after=_PERIOD) if key == _KEY else Plan()
     if key != _KEY and views[Node].get("", key[1:]) is not None:
         return plan
@@ -101,8 +101,8 @@ def _deleted_nodes(views: Views, plan: Plan, names: list[str], now: datetime) ->
 
 
 def _end(pod: Pod, reason: Object | None) -> list[Write]:
-    """First set it to Failed, so that its owner counts it correctly, then delete it without a grace period, because no
-    kubelet would end it."""
+    """Mark the pod Failed, so that its owner counts it correctly. Then delete it without a grace period, because no
+    kubelet will stop it."""
     writes = []
     if pod.phase not in _ENDED:
         status: Object = {"phase": "Failed", "observedGeneration": pod.generation}

@@ -49,7 +49,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     unused = _unused(dying, views[Pod].in_namespace(namespace)) if dying else []
     if not unused:
         return Plan(writes)
-    # A pod may be too new for the view, and the claim's data may be deleted with it.
+    # Confirm with the server: the view may lack a new pod, and deleting the claim may delete its data.
     (pods,) = views.ask(Question(PODS.path(namespace)))
     if isinstance(pods, ApiError):
         return Plan(writes, requeue_after=_RETRY_SECONDS, report=[f"cannot list pods: {pods}"])

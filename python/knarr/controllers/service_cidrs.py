@@ -59,7 +59,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         since = time_or_none(found.deleted) or now
         left = _GRACE_SECONDS - (now - since).total_seconds()
         if left > 0:
-            # From now on, nothing more is allocated from it.
+            # This condition stops further allocations from the range.
             _set_ready_condition(plan, found, "False", "Terminating", "", now)
             plan.requeue_after = left
             return plan

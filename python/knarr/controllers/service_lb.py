@@ -84,7 +84,7 @@ class Node(NamedTuple):
         """The address for external clients."""
         found = {}
         for each in reversed(self.addresses or []):
-            # The API accepts any text here, but would reject the status of every Service that repeats it.
+            # Skip invalid addresses: a Node may list any text, but a Service status with it would be rejected.
             with suppress(ValueError):
                 found[each["type"]] = str(parse_address(each["address"]))
         return found.get("ExternalIP") or found.get("InternalIP") or ""

@@ -63,7 +63,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     views.ask(*dict.fromkeys(questions))  # together, because each round of requests repeats the reconcile
     there = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in there}
-    # remembered until the list is seen without it, because the write may fail
+    # Remember a deleted Secret until its ServiceAccount stops listing it, because the write may fail.
     listed = {name: owner for name, owner in gone.items() if _unlist_secret(views, plan, (namespace, owner), name)}
     views.memory[key] = there | listed
     return plan

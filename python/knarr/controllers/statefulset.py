@@ -202,7 +202,7 @@ def _may_create(work: _Work, member: Member) -> bool:
     if claim.deleted:
         work.plan.events.append(work.event("create", member, f"pvc {claim.name} is being deleted"))
     work.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
-    # A claim without the set's labels wakes nobody. The pause doubles, which also limits the events.
+    # Poll, because a claim without the set's labels wakes no key. The delay doubles, which also limits the events.
     waited = (work.now - (time_or_none(claim.deleted) or work.now)).total_seconds()
     work.requeue(min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
     return False
@@ -213,7 +213,7 @@ def _repair_pod(work: _Work, member: Member, pod: Pod) -> None:
     if pod.phase == "Pending" and work.room and (new := claims.create_missing(work.views, work.found, member, _FIRST)):
         work.plan.writes += new
         work.room -= 1
-        if not work.room:  # a claim without the set's labels wakes nobody
+        if not work.room:  # poll: a claim without the set's labels wakes no key
             work.requeue(_CLAIM_PAUSE_MIN)
     _apply_retention(work, member, beyond=False)
     if not has_identity(pod):
@@ -257,7 +257,7 @@ def _scale_down(work: _Work) -> bool:
     found = work.found
     for member in work.beyond:
         _apply_retention(work, member, beyond=True)
-    # An ordered set deletes no pod while another one is unavailable, unless it is that one.
+    # While a pod is unavailable, an ordered set deletes an unavailable pod only if it has the lowest such ordinal.
     unavailable = next((one for one in (*work.kept, *reversed(work.beyond)) if work.unavailable(one)), None)
     for member in work.beyond:
         leaves = member.pod is not None and member.pod.deleted is not None

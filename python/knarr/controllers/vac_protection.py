@@ -1,4 +1,4 @@
-"""A VolumeAttributesClass that is deleted goes only when no claim and no volume names it. Source: kubernetes
+"""Keeps a deleted VolumeAttributesClass until no claim or volume refers to it. Source: kubernetes
 `pkg/controller/volume/vacprotection`."""
 
 from __future__ import annotations

@@ -63,7 +63,7 @@ class Api:
         await self._sources.close()
 
     async def _cluster(self, query: Query) -> Object:
-        """The page shows a banner while this fails."""
+        """Check that the server responds, and return its address. The page shows a banner while this fails."""
         await self._http.request("GET", "/version", timeout_seconds=_STATUS_TIMEOUT_SECONDS)
         return {"server": self._http.connection.servers[0], "namespace": self._http.connection.namespace}
 

@@ -16,8 +16,8 @@ _FRESH_SECONDS: Final = 5.0
 
 
 def path_segment(what: str, text: str) -> str:
-    """Kubernetes' rule for all names. Escaping is not enough: a server decodes `%2F` before it splits the path. Raises
-    InputError."""
+    """Validate a name as a path segment, by Kubernetes' rule. Escaping is not enough: a server decodes `%2F` before it
+    splits the path. Raises InputError."""
     if text in ("", ".", "..") or "/" in text or "%" in text:
         raise InputError(f"{text!r} is not a valid {what}")
     return text

@@ -53,7 +53,7 @@ class Mirror:
                 await self._watch()
             except BaseException as failure:  # noqa: BLE001 - a panic in the core is no Exception
                 error = as_api_error(failure, error)
-                if not (isinstance(error, Expired) and self.complete):  # the next list repairs that
+                if not (isinstance(error, Expired) and self.complete):  # an expired watch is fixed by the next list
                     self.error = error
                     self.ready.set()
                 await asyncio.sleep(max(_RETRY_SECONDS, error.retry_after or 0))

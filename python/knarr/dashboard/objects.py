@@ -54,7 +54,7 @@ def details(resource: Resource, item: Object, reveal: bool) -> Object:
 
 
 def _condition(condition: Object) -> Object:
-    """A custom resource may have anything in these fields."""
+    """Convert a condition's fields to strings, because a custom resource may put any type there."""
     return {key: str(condition.get(key) or "") for key in ("type", "status", "reason", "message", "lastTransitionTime")}
 
 

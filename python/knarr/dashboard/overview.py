@@ -75,7 +75,7 @@ class _Projection:
 
 
 async def masters(http: HttpClient) -> list[Object]:
-    """knarr's masters. Other servers, and users who may not ask that, get the addresses of the API servers."""
+    """List knarr's masters. On other servers, or without permission, list the API servers' addresses instead."""
     try:
         group = await http.call("GET", "/knarr/v1/members")
     except (NotFound, Forbidden):
@@ -130,7 +130,7 @@ class Overview:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._masters.run())
             tasks.create_task(self._node_mirror.run())
-            await self.ready.wait()  # the map comes first: in a large cluster, the rest keeps the server busy
+            await self.ready.wait()  # load the nodes first: in a large cluster, the pod list is slow
             tasks.create_task(self._pod_mirror.run())
             await self._pod_mirror.ready.wait()
             tasks.create_task(self._usage.run())

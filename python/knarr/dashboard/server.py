@@ -105,7 +105,7 @@ async def _stream(request: web.BaseRequest, batches: Batches) -> web.StreamRespo
 
 
 def _disconnect(server: web.Server) -> None:
-    """This cancels the handlers. A shutdown would wait for them, and one that follows logs never ends."""
+    """Abort all connections to cancel their handlers. A shutdown would wait forever for one that follows logs."""
     for connection in server.connections:
         if connection.transport is not None:
             connection.transport.abort()

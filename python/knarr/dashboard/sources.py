@@ -39,8 +39,8 @@ def error_json(error: ApiError | None) -> Object | None:
 
 
 def as_api_error(error: BaseException, previous: ApiError | None = None) -> ApiError:
-    """What the page shows for any failure; otherwise it would wait for ever. An unexpected one is logged, unless it
-    repeats the previous one. Raises `error` if it is a cancellation or an exit."""
+    """Convert any failure to an ApiError, so that the page shows it instead of waiting forever. Unexpected errors are
+    logged unless they repeat `previous`. Cancellations and exits are re-raised."""
     if isinstance(error, ApiError):
         return error
     if isinstance(error, asyncio.CancelledError | KeyboardInterrupt | SystemExit | GeneratorExit):
@@ -59,7 +59,7 @@ class _ActiveSource:
 
 
 class Sources:
-    """Starts a source at its first use. Stops it when it has been idle, or is the least recently used of too many."""
+    """Starts sources on first use. Stops idle sources, and the least recently used beyond SOURCES_MAX."""
 
     def __init__(self) -> None:
         self._running: dict[Hashable, _ActiveSource] = {}
@@ -93,8 +93,8 @@ class Sources:
 
 
 class PollingSource(Generic[T]):
-    """The latest result of a request that is repeated every `seconds`, or less often if it is slow.
-    cheap: a slow response does not mean that the server has much work with it."""
+    """The latest result of a request that is repeated every `seconds`, or less often if it is slow. cheap: the request
+    costs the server little, so slow responses do not lengthen the interval."""
 
     def __init__(self, fetch: Callable[[], Awaitable[T]], seconds: float, *, cheap: bool = False) -> None:
         self.ready = asyncio.Event()
@@ -118,7 +118,7 @@ class PollingSource(Generic[T]):
 
 
 class ThrottledCache(Generic[T]):
-    """Caches a value for a time in proportion to its cost, so that a small cluster always gets a current one."""
+    """Caches a value for a time proportional to its computation time, so small clusters always get fresh data."""
 
     def __init__(self) -> None:
         self._last: tuple[Hashable, float, T] | None = None

@@ -47,7 +47,7 @@ class Container:
     pod: Object
     spec: Object
     status: Object
-    is_init: bool  # it must end before the next one starts
+    is_init: bool  # an init container, which must end before the next container starts
 
     @property
     def name(self) -> str:
@@ -62,8 +62,8 @@ class Container:
     async def cause(
         self, severity: Severity, reason: str, message: str, *evidence: str, hint: str = "", identity: Hashable = None
     ) -> Cause:
-        """Equal containers that fail in the same way have one cause."""
-        if identity is None:  # the name of the token's volume differs in each pod
+        """Record a cause for this container. Identical containers that fail in the same way share it."""
+        if identity is None:  # ignore mounts: the token volume's name differs in each pod
             identity = json_dumps({key: value for key, value in self.spec.items() if key != "volumeMounts"})
         where = await self.inquiry.workload_of(self.pod)
         return self.inquiry.cause(severity, reason, message, where, *evidence, hint=hint, identity=identity)
@@ -127,7 +127,7 @@ async def _image_cause(container: Container, reason: str, message: str) -> Cause
     cause = await container.cause("error", "ImagePull", f"image {image} cannot be pulled", identity=(image, secrets))
     if cause.is_new:
         error = message.removeprefix(f'Back-off pulling image "{image}"').removeprefix(": ")
-        if not error:  # before 1.32, only an Event has it during the back-off
+        if not error:  # before 1.32, only an Event has the pull error during the back-off
             failures = (each.message for each in await container.events() if each.message.startswith("Failed to pull"))
             error = next(failures, message)
         cause.evidence.append(f"node {pod['spec']['nodeName']} reports: {error.removeprefix('ErrImagePull: ')}")
@@ -253,7 +253,7 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     if (settings := container.spec.get(f"{probe}Probe")) is None:
         return causes
     patience = _probe_seconds(settings)
-    if probe == "readiness" and "startupProbe" in container.spec:  # it began at an unknown time after the start
+    if probe == "readiness" and "startupProbe" in container.spec:  # readiness probes wait for the startup probe
         has_failed = any(each.message.startswith("Readiness") for each in await container.events())
         patience += 0 if has_failed else _probe_seconds(container.spec["startupProbe"])
     if inquiry.waiting(since, patience) == "progressing":

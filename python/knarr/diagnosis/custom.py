@@ -1,4 +1,4 @@
-"""Kinds without a check of their own: their conditions, by Kubernetes' API conventions, and what they own."""
+"""The fallback check for any other kind: reads its conventional conditions and checks the objects it owns."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from knarr.diagnosis.objects import conditions_of, explanation, is_outdated, nam
 from knarr.diagnosis.wording import format_names
 from knarr.diagnosis.workloads import controller_uid
 
-#: Whether True is good or bad cannot be known for other types.
+#: The condition types with a known polarity. For other types, True could be good or bad.
 _SUMMARIES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
 _HEALTHY_CONDITIONS: Final = (*_SUMMARIES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
 _UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")

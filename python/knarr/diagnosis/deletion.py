@@ -42,7 +42,7 @@ async def check_deleted(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def finalizer_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
-    """Objects of one kind that wait for the same finalizer have one cause."""
+    """One cause per pending finalizer. Objects of one kind that wait for the same finalizer share it."""
     deleted, namespace, causes = item["metadata"]["deletionTimestamp"], namespace_of(item), []
     severity = inquiry.waiting(deleted, REACTION_SECONDS, "error")
     for finalizer in item["metadata"].get("finalizers") or ():

@@ -24,7 +24,7 @@ async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
 
 
 async def _unreachable_causes(inquiry: Inquiry, configuration: Object, webhook: Object) -> list[Cause]:
-    """The first cause is the webhook's, and the others are those of its Service."""
+    """Explain an unreachable webhook: its own cause first, then the causes of its Service."""
     if not (target := at(webhook, "clientConfig", "service")):
         return []
     namespace, name = target["namespace"], target["name"]

@@ -28,7 +28,7 @@ _EVIDENCE_MAX: Final = 6
 
 @dataclass(eq=False, slots=True)
 class Cause:
-    """A `Finding` while it is collected."""
+    """A mutable `Finding` that is still collecting evidence."""
 
     severity: Severity
     reason: str
@@ -119,8 +119,8 @@ class Inquiry:
         hint: str = "",
         identity: Hashable = None,
     ) -> Cause:
-        """A new cause, or the same one again. Two are the same if they have the same message and the same object or,
-        if given, the same identity in one namespace. The evidence is that of the first."""
+        """Create a cause, or return an existing duplicate, which keeps its evidence. Duplicates have the same message
+        and the same object or, if `identity` is given, the same identity and namespace."""
         key = (severity, reason, message, where if identity is None else (where.namespace, identity))
         if (known := self._causes.get(key)) is not None:
             known.is_new = False
@@ -130,17 +130,17 @@ class Inquiry:
         return created
 
     def known(self, reason: str, where: ObjectRef) -> list[Cause]:
-        """The causes of this kind that were found at an object so far."""
+        """The causes with this reason that were found for an object so far."""
         return self._by_object.get((reason, where), [])
 
     def missing(self, resource: Resource, name: str, namespace: str, *evidence: str, hint: str) -> Cause:
-        """An object that another one refers to."""
+        """Record the cause that a referenced object does not exist."""
         where = ref_to(resource, name, namespace)
         message = f"{resource.kind} {name} does not exist"
         return self.cause("error", f"Missing{resource.kind}", message, where, *evidence, hint=hint)
 
     async def workload_of(self, item: Object) -> ObjectRef:
-        """The object that a user edits to change this one."""
+        """The workload that owns `item`, which is what a user would edit. Without an owner, `item` itself."""
         namespace, found = namespace_of(item), ref_of(item)
         for _ in range(2):  # a pod's ReplicaSet or Job, and then its owner
             if not (owner := controller_of(item)) or owner["kind"] == "Node":
@@ -167,7 +167,7 @@ class Inquiry:
         return f"{duration(max(self.now - seconds, 0))} ago"
 
     def waiting(self, since: Any, patience: float, then: Severity = "unknown") -> Severity:
-        """The severity of something that takes time."""
+        """The severity of a wait: `progressing` for the first `patience` seconds after `since`, later `then`."""
         return "progressing" if self.seconds_since(since) < patience else then
 
 

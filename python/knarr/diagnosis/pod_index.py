@@ -17,7 +17,7 @@ from knarr.pods import pod_total, selects
 
 T = TypeVar("T", bound=Hashable)
 
-#: A node forgets a container's failures after it has run for so long.
+#: A node resets a container's failure history after it has run for this many seconds.
 RECENT_SECONDS: Final = 600
 _MIRROR: Final = "kubernetes.io/config.mirror"
 

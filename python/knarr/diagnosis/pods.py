@@ -32,7 +32,7 @@ _SETUP_FAILURES: Final = {
 }
 #: How knarr's agent reports a `local-path` volume that is missing or ambiguous: its name and the cause.
 _LOCAL_VOLUME: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: ')
-#: The report's own advice is not shown, because anybody who may write Events could have chosen its commands.
+#: A fixed hint replaces the Event's own advice, because anybody who can write Events could plant commands there.
 _LOCAL_VOLUME_HINT: Final = (
     "on that node, mount the volume's disk, restore its directory, or rename a second copy; the pod then starts by"
     " itself. Only if the data is lost for good, create the directory empty, with mode 777"
@@ -121,7 +121,7 @@ async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Cont
 
 
 async def _volume_causes(inquiry: Inquiry, pod: Object, containers: list[Container]) -> list[Cause]:
-    """A local volume that its node cannot use. It also explains why containers that have ended do not restart."""
+    """Detect a local volume that the node cannot use. This also explains why ended containers do not restart."""
     if not any(each.keys() & {"persistentVolumeClaim", "ephemeral"} for each in pod["spec"].get("volumes") or ()):
         return []
     waiting = [at(each.status, "state", "waiting", "message") or "" for each in containers]
@@ -138,7 +138,7 @@ async def _volume_causes(inquiry: Inquiry, pod: Object, containers: list[Contain
 
 
 async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> list[Cause]:
-    """An Event about a container shows that earlier failures of the setup are over."""
+    """Explain volume and sandbox failures. Those older than the latest container Event are ignored as resolved."""
     progress = max((each.time for each in events if each.container), default=0)
     failures = [each for each in events if each.reason in _SETUP_FAILURES and each.time > progress]
     reports = [each.message for each in failures]
@@ -167,7 +167,7 @@ async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
             ]
         case None:
             ended = [each for each in _containers(inquiry, pod) if at(each.status, "state", "terminated", "exitCode")]
-            # sidecars are stopped because another container has ended
+            # Prefer regular containers: sidecars are only stopped because another container has ended.
             own = [each for each in ended if each.spec.get("restartPolicy") != "Always"]
             if causes := [cause for each in own or ended for cause in await check_container(each)]:
                 return causes
@@ -179,7 +179,7 @@ async def _failure_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 
 async def _terminating_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """deletionTimestamp is the end of the grace period. The node sets that period to 0 when it has stopped the pod."""
+    """Explain a terminating pod. deletionTimestamp ends the grace period, which the node zeroes once the pod stops."""
     metadata, name, where = pod["metadata"], name_of(pod), await inquiry.workload_of(pod)
     if not metadata.get("deletionGracePeriodSeconds") and metadata.get("finalizers"):
         return await finalizer_causes(inquiry, pod)

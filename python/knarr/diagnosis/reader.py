@@ -29,8 +29,8 @@ from knarr.values import selector_text
 MISSING: Final[Object] = {}
 
 _PAGE: Final = 500
-_SINGLE_READS_MAX: Final = 20  # of one kind; after that, one list is cheaper
-_DETAILS_MAX: Final = 30  # of each costly kind, in one diagnosis
+_SINGLE_READS_MAX: Final = 20  # GETs per kind; beyond this, one list is cheaper
+_DETAILS_MAX: Final = 30  # expensive requests of each type per diagnosis
 _LOGS: Final = "logs were read"
 _LOG_LINES: Final = 8
 _LOG_BYTES_MAX: Final = 1 << 20
@@ -52,8 +52,8 @@ class Event(NamedTuple):
 
 
 class Reader:
-    """Reads and caches objects. scope: the namespace of which everything is examined, "" for the cluster; None if only
-    one object is."""
+    """Reads and caches objects. scope: the namespace being examined, "" for the whole cluster, or None for a single
+    object."""
 
     def __init__(self, http: HttpClient, now: float, scope: str | None) -> None:
         self.scope = scope
@@ -67,7 +67,7 @@ class Reader:
         self._reads: Counter[Hashable] = Counter()
         self._served: list[Served] | None = None
         self._forbidden: defaultdict[tuple[str, str], dict[str, None]] = defaultdict(dict)
-        self._silent_nodes: set[str] = set()  # each further request would wait for the timeout again
+        self._silent_nodes: set[str] = set()  # unresponsive nodes, skipped to avoid further timeouts
         self._notes: dict[str, None] = {}
 
     @property
@@ -108,7 +108,7 @@ class Reader:
     # ---- objects ----
 
     async def fetch(self, resource: Resource, name: str, namespace: str, *, metadata: bool = False) -> Object:
-        """Raises ApiError."""
+        """Fetch one object without the cache. Raises ApiError."""
         accept = _METADATA.format("") if metadata else _JSON
         body = await self._http.request("GET", resource.path(namespace, name), accept=accept)
         return _trim(resource, json_loads(body))
@@ -116,7 +116,7 @@ class Reader:
     async def get(
         self, resource: Resource, name: str, namespace: str = "", *, metadata: bool = False, optional: bool = False
     ) -> Object | None:
-        """The object, or MISSING. `metadata` reads only that. With `optional`, a failed read is not reported."""
+        """The object, MISSING, or None if unreadable. metadata: fetch only metadata. optional: report no failure."""
         if not is_name(name) or (resource.namespaced and not is_name(namespace)):
             return MISSING
         namespace = namespace if resource.namespaced else ""
@@ -261,7 +261,7 @@ class Reader:
             except ApiError as error:
                 self._events[area, fields] = None
                 self._record_failure(error, "list", "events", area)
-            else:  # times have whole seconds, so the order of the writes decides between equal ones
+            else:  # timestamps have whole seconds, so revisions break ties
                 self._events[area, fields] = {
                     uid: [event for event, _ in sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)]
                     for uid, found in by_uid.items()
@@ -271,7 +271,7 @@ class Reader:
     # ---- logs ----
 
     async def log(self, pod: Object, container: str, *, previous: bool) -> list[str] | None:
-        """The last lines of a container."""
+        """The last lines of a container's log, or None if they cannot be read."""
         namespace, name, node = namespace_of(pod), name_of(pod), pod["spec"].get("nodeName")
         if node in self._silent_nodes or not self.take_budget(_LOGS):
             return None

@@ -37,7 +37,7 @@ def environment_references(pod: Object, container: Object) -> Iterator[Reference
 
 
 def volume_references(pod: Object) -> Iterator[Reference]:
-    """A node ignores the volumes that no container mounts."""
+    """The Secrets and ConfigMaps of the pod's mounted volumes. A node ignores unmounted volumes."""
     containers = (*pod["spec"].get("initContainers", ()), *pod["spec"]["containers"])
     mounted = {mount["name"] for container in containers for mount in container.get("volumeMounts") or ()}
     for volume in pod["spec"].get("volumes") or ():
@@ -95,7 +95,7 @@ def _is_about_object(report: str, reference: Reference) -> bool:
 
 
 def _is_about_key(report: str, reference: Reference) -> bool:
-    """Source: kubelet `kubelet_pods.go`, and `pkg/volume/{secret,configmap}`."""
+    """Whether the report says this key is missing. Source: `kubelet_pods.go`, `pkg/volume/{secret,configmap}`."""
     key, name, kind = re.escape(reference.key), re.escape(reference.name), reference.resource.kind
     volume = re.escape(reference.use.rpartition(" ")[2])
     word = "secret" if reference.resource == SECRETS else "config"

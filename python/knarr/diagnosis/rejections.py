@@ -97,7 +97,7 @@ def _parse_quantities(text: str) -> dict[str, str]:
 
 
 async def check_quota(inquiry: Inquiry, quota: Object) -> Verdict:
-    """A limit of 0 forbids something on purpose."""
+    """Check whether a quota is used up. Limits of 0 are ignored, because they forbid something on purpose."""
     used, hard = at(quota, "status", "used"), at(quota, "status", "hard")
     if not used or not hard:
         return Verdict("its usage is not computed", conclusive=False)

@@ -12,7 +12,7 @@ Severity = Literal["error", "unknown", "progressing", "warning"]
 Status = Literal["healthy", "unhealthy", "progressing", "unknown"]
 
 _PRINTED_FINDINGS_MAX: Final = 25
-_NAMED_MAX: Final = 3  # affected objects of one kind
+_NAMED_MAX: Final = 3  # affected objects listed by name, per kind
 
 
 class ObjectRef(NamedTuple):
@@ -129,7 +129,7 @@ class Diagnosis:
             yield f"  hint:     {finding.hint}"
 
     def _affected(self, finding: Finding) -> str:
-        """`Deployment web; 3 Pods`"""
+        """Summarize the affected objects, such as `Deployment web; 3 Pods`."""
         implied = ("", finding.object.namespace or self.namespace)
         parts = []
         for kind, count in finding.affected_counts.items():

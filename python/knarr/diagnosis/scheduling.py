@@ -43,11 +43,11 @@ _OBSTACLES: Final = (
 
 
 class _Nodes(NamedTuple):
-    """The nodes by what a pod's own spec says."""
+    """The cluster's nodes, narrowed step by step by a pod's spec."""
 
     all: list[Object]
-    selected: list[Object]  # by nodeSelector and affinity
-    allowed: list[Object]  # also by taints
+    selected: list[Object]  # nodes that match nodeSelector and affinity
+    allowed: list[Object]  # selected nodes whose taints the pod tolerates
 
 
 async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
@@ -93,7 +93,7 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     obstacles = ((reason, hint) for pattern, reason, hint in _OBSTACLES if re.search(pattern, verdict))
     reason, hint = next(obstacles, ("Unschedulable", "change what the scheduler reports"))
     requests = pod_total(spec, "requests")
-    # The scheduler's counts change over time, and each pod of a DaemonSet has an affinity for its own node.
+    # Deduplicate without the scheduler's changing counts and without the per-node affinity of DaemonSet pods.
     affinity = where.name if where.kind == "DaemonSet" else spec.get("affinity")
     constraints = [requests, affinity, spec.get("nodeSelector"), spec.get("tolerations")]
     identity = json_dumps([re.sub(r"\d+", "", verdict), *constraints])
@@ -110,7 +110,7 @@ async def _no_fit(inquiry: Inquiry, pod: Object, verdict: str) -> list[Cause]:
     placement = Placement(spec)
     selected = [each for each in found if placement.selects(name_of(each), each["metadata"].get("labels"))]
     nodes = _Nodes(found, selected, [each for each in selected if placement.tolerates(_taints(each), *_EFFECTS)])
-    if found and not selected:  # whatever else the scheduler has counted first
+    if found and not selected:  # a selector mismatch overrides the scheduler's reason
         cause.reason, cause.hint = _SELECTOR_MISMATCH
         cause.evidence += _label_evidence(spec, found)
     elif reason == "InsufficientResources" and nodes.allowed:

@@ -77,7 +77,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
 
 
 async def _no_pods(inquiry: Inquiry, service: Object, ended: list[Pod]) -> list[Cause]:
-    """Either a workload lacks its pods, or the selector is wrong."""
+    """Explain a Service without pods: either its workload lacks them, or the selector is wrong."""
     where, selector = ref_of(service), {"matchLabels": service["spec"]["selector"]}
     for resource in (DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS):
         for item in await inquiry.reader.objects(resource, where.namespace) or ():

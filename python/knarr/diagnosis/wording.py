@@ -21,7 +21,7 @@ def printable(text: str) -> str:
 
 
 def shorten(text: str, length_max: int) -> str:
-    """Leaves out the middle, because an error's cause is at its end."""
+    """Shorten a text by cutting out the middle, because an error's cause is at its end."""
     return text if len(text) <= length_max else f"{text[: length_max // 2]} ... {text[-length_max // 2 :]}"
 
 
@@ -35,7 +35,7 @@ def command(template: str, *names: str) -> str:
 
 
 def format_count(count: int, noun: str) -> str:
-    """`1 pod`, `1,200 pods`"""
+    """Format a count with its noun: `1 pod`, `1,200 pods`."""
     if count == 1:
         return f"1 {noun}"
     if noun.endswith("y") and noun[-2:-1] not in "aeiou":
@@ -44,14 +44,14 @@ def format_count(count: int, noun: str) -> str:
 
 
 def format_fraction(part: int, total: int, noun: str, state: str) -> str:
-    """`1 of 3 pods is ready`"""
+    """Format a phrase such as `1 of 3 pods is ready`."""
     if total == 1:
         return f"its {noun} is {'' if part else 'not '}{state}"
     return f"{part:,} of {format_count(total, noun)} {'is' if part == 1 else 'are'} {state}"
 
 
 def format_names(names: Iterable[str], most: int = 5, total: int = 0) -> str:
-    """`a, b and 3 more`. total: their number, if `names` has only some."""
+    """Format a list such as `a, b and 3 more`. total: the full count, if `names` is incomplete."""
     known = list(names)
     more = (total or len(known)) - len(known[:most])
     return ", ".join(known[:most]) + (f" and {more:,} more" if more > 0 else "")

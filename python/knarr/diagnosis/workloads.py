@@ -124,7 +124,7 @@ def _replicas(count: int, desired: int, state: str) -> str:
 
 
 async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
-    """A pod that has failed is replaced, so it is only worth a warning."""
+    """Collect the causes of a workload's pods. Failed pods only get a warning, because they are replaced."""
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
     if failed := [pod for pod in pods or () if pod.phase == "Failed" and not pod.deleted]:
         pod = failed[-1]
@@ -136,7 +136,7 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
 
 
 def _verdict(inquiry: Inquiry, item: Object, summary: str, causes: list[Cause], is_done: bool) -> Verdict:
-    """Adds a cause if the workload is not in its desired state, and none explains that."""
+    """Build the verdict. Adds a generic cause if nothing explains why the workload is not in its desired state."""
     where = ref_of(item)
     if not only_warnings(causes):
         return Verdict(summary, causes)

@@ -37,7 +37,7 @@ _FILE_FLAGS: Final = (
     "client-key",
     "patch-file",
 )
-#: The kind of the objects that a command is about; "": any kind, which comes first.
+#: The kind of object that each command takes; "" if the first argument names the kind.
 _OBJECTS: Final = {
     **dict.fromkeys(("annotate", "apply edit-last-applied", "apply view-last-applied", "autoscale", "delete"), ""),
     **dict.fromkeys(("describe", "edit", "expose", "get", "label", "patch", "scale", "taint", "wait"), ""),

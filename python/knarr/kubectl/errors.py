@@ -56,7 +56,7 @@ def raise_all(errors: Sequence[Exception]) -> None:
 
 
 def text(error: Exception) -> str:
-    """What the user sees. Source: kubectl `pkg/cmd/util/helpers.go`, checkErr."""
+    """Format an error for the user. Source: kubectl `pkg/cmd/util/helpers.go`, checkErr."""
     if isinstance(error, AggregateError):
         return "".join(f"{_format_error(each)}\n" for each in error.errors)
     if isinstance(error, Invalid):

@@ -44,7 +44,7 @@ class Flag:
         return isinstance(self.default, bool) or self.bare is not None
 
     def read(self, text: str) -> Any:
-        """Raises ValueError with the reason, in the words of Go's packages."""
+        """Parse a value of this flag. Raises ValueError with Go's message."""
         match self.default:
             case bool():
                 if text not in (*_TRUE, *_FALSE):
@@ -87,7 +87,7 @@ class Flags:
         return name in self._values
 
     def without(self, *names: str) -> Flags:
-        """The flags of a command that uses a common name for something else, such as --selector."""
+        """A copy without these flags, for commands that give a common flag such as --selector another meaning."""
         copy = Flags(())
         copy._values = {name: value for name, value in self._values.items() if name not in names}
         copy._declared, copy._given = self._declared, self._given - {*names}
@@ -102,7 +102,7 @@ class Flags:
         return name in self._given
 
     def set(self, flag: Flag, text: str) -> None:
-        """Raises ValueError."""
+        """Parse and store a flag's value. Raises ValueError."""
         value = flag.read(text)
         if flag.unsupported and value != flag.default:
             raise ValueError(f"not supported: {flag.unsupported}")
@@ -119,7 +119,7 @@ class Line:
 
     flags: Flags
     words: list[str]  # everything that is not a flag
-    dash: int | None = None  # how many of them stood before a `--`; None: there was none
+    dash: int | None = None  # the number of words before `--`, or None without one
     command: str = ""  # as the user called it (`kubectl create job`)
 
     @property

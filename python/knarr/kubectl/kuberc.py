@@ -78,7 +78,7 @@ def _kuberc_flag(arguments: Sequence[str]) -> str:
 
 
 def _read(file: Path) -> Preferences:
-    """Raises ValueError, OSError."""
+    """Parse a kuberc file. Raises ValueError, OSError."""
     data = file.read_bytes()
     try:
         found = list(documents(data))

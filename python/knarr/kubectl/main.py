@@ -78,7 +78,7 @@ def main(
     except Exit as exit_:
         sys.stdout.flush()
         return exit_.code
-    except BrokenPipeError:  # `kubectl get pods | head`
+    except BrokenPipeError:  # the reader has exited, as in `kubectl get pods | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return 0
     except KeyboardInterrupt:
@@ -211,7 +211,7 @@ def _find(package: ModuleType, word: str) -> ModuleType | None:
     known = names(package)
     if word in known:
         return _module(package, word)
-    if package is commands:  # its commands have no aliases, and importing all of them would take long
+    if package is commands:  # top-level commands have no aliases, and importing them all is slow
         return None
     modules = (_module(package, name) for name in known)
     return next((module for module in modules if word in module.COMMAND.aliases), None)

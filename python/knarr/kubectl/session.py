@@ -83,7 +83,7 @@ class Place:
         return self.served.resource.path(self.namespace, self.name, subresource)
 
     def __str__(self) -> str:
-        """`pod/web`, `deployment.apps/web`"""
+        """The qualified name, such as `pod/web` or `deployment.apps/web`."""
         resource = self.served.resource
         return ".".join(filter(None, (resource.kind.lower(), resource.group))) + f"/{self.name}"
 
@@ -259,7 +259,7 @@ class Session:
         return each(lines(self.http.stream(path, params=params, accept=accept)))
 
     def changes(self, path: str, params: Params | None = None, *, accept: str = JSON) -> Iterator[tuple[str, Object]]:
-        """ADDED, MODIFIED or DELETED, and the object, until the server ends the watch. Raises ApiError."""
+        """Watch a path, yielding (event type, object) until the server ends the watch. Raises ApiError."""
         # without bookmarks, a watch in which nothing happens looks like a broken connection
         query = {"watch": "true", "allowWatchBookmarks": "true", "timeoutSeconds": str(ceil(self._timeout) or "")}
         wanted = {key: value for key, value in (query | dict(params or {})).items() if value}
@@ -280,7 +280,7 @@ class Session:
         return found
 
     def kind(self, word: str) -> Served:
-        """`pods`, `po`, `Deployment`, `deployments.v1.apps`. Raises CommandError."""
+        """Resolve a name such as `pods`, `po`, `Deployment` or `deployments.v1.apps`. Raises CommandError."""
         found = find_by_name(self.served, word)
         if found is None:
             raise CommandError(f'the server doesn\'t have a resource type "{word.partition(".")[0]}"')
@@ -312,7 +312,7 @@ class Session:
 
 
 def joined(pairs: Mapping[str, str] | Iterable[tuple[str, str]]) -> str:
-    """`a=b,c=d`"""
+    """Format pairs as `a=b,c=d`."""
     items = pairs.items() if isinstance(pairs, Mapping) else pairs
     return ",".join(f"{key}={value}" for key, value in items)
 

@@ -51,7 +51,7 @@ Manifest = Any
 """A dict, a list of them, a YAML text, or the Path of a file or directory."""
 
 PAGE: Final = 500
-_PREREQUISITE_SECONDS: Final = 60.0  # for the kind of a new CRD, a new namespace's ServiceAccount, a workload's pod
+_PREREQUISITE_SECONDS: Final = 60.0  # the wait for a new CRD's kind, a ServiceAccount or a workload's pod
 
 
 class Event(NamedTuple):
@@ -369,7 +369,7 @@ class Client(LogSearch):
     async def _write_all(
         self, what: Manifest, namespace: str | None, dry_run: bool, write: Callable[[Object, Target], Any]
     ) -> Any:
-        """Check all of them first, then write one after the other, beginning with namespaces and CRDs."""
+        """Validate all objects, then write them one by one, namespaces and CRDs first."""
         items = [self._validate(item) for item in read(what)]
         if not items and isinstance(what, Path):
             raise InputError(f"{what} contains no objects")
@@ -403,9 +403,9 @@ class Client(LogSearch):
                 await self._kinds.wait_for(item, _PREREQUISITE_SECONDS)
 
     async def _wait_for_account(self, pod: Object, namespace: str) -> None:
-        """A pod is rejected until a controller has created the default ServiceAccount of its new namespace."""
+        """Wait for a new namespace's default ServiceAccount, without which the pod would be rejected."""
         if (pod.get("spec") or {}).get("serviceAccountName") in (None, "", "default"):
-            with suppress(WaitTimeout, Forbidden):  # the server decides about the pod
+            with suppress(WaitTimeout, Forbidden):  # try the pod anyway, and let the server decide
                 await self.wait("serviceaccount/default", "create", namespace=namespace, timeout=_PREREQUISITE_SECONDS)
 
     # ---- pods ----
@@ -413,7 +413,7 @@ class Client(LogSearch):
     async def _pod(
         self, target: Any, namespace: str | None, order: workloads.Order = workloads.by_activity
     ) -> tuple[Target, Any, Any]:
-        """The pod that a target stands for. For a workload or Service, also returns that object and the pod's."""
+        """Resolve a target to a pod. For a workload or Service, also returns that object and the chosen pod."""
         found = await self._kinds.target(target, "", namespace, "pod")
         if found.resource == PODS:
             return found, None, None

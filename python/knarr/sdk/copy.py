@@ -27,7 +27,7 @@ async def copy(
         raise InputError("one of the two paths must be in a pod: write it as 'POD:/PATH'")
     name, _, text = inside[0].partition(":")
     path, (pod, container_name) = PurePosixPath(text), await resolve(name)
-    if path.name == "..":  # tars disagree about the name of its members
+    if path.name == "..":  # tar implementations name the members of `..` differently
         path = PurePosixPath(posixpath.normpath(path))
     sessions: list[Session] = []
     output = bytearray()

@@ -11,7 +11,7 @@ from knarr.sdk.kinds import Target
 
 
 class Forward:
-    """`port` is the local port on 127.0.0.1, once it has started."""
+    """A port forward to a pod. Once started, `port` is the local port on 127.0.0.1."""
 
     def __init__(self, http: HttpClient, target: Callable[[], Awaitable[Target]], port: int, local_port: int) -> None:
         self._http = http

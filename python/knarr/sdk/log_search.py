@@ -92,5 +92,5 @@ def _conditions(where: str | Iterable[str] | Mapping[str, str | int | bool]) -> 
 
 
 def _warn(notice: LogNotice) -> None:
-    # Without a registry, Python shows it again in the next search.
+    # Pass no warning registry, so that Python repeats the warning in later searches.
     warnings.warn_explicit(notice, LogNotice, __file__, 0)

@@ -102,7 +102,7 @@ class SyncHttp:
 def _blocking(
     method: Callable[Concatenate[Client, P], AsyncGenerator[T, None]],
 ) -> Callable[Concatenate[SyncClient, P], Iterator[T]]:
-    """A generator method of `Client` as one of `SyncClient`, with the same parameters."""
+    """Wrap an async generator method of `Client` as a blocking method of `SyncClient`."""
 
     @wraps(method)
     def iterate(self: SyncClient, /, *arguments: P.args, **options: P.kwargs) -> Iterator[T]:
@@ -170,7 +170,7 @@ class SyncClient:
         index: Mapping[str, Index] | None = None,
         on_change: Callable[[str, Any, Any], None] | None = None,
     ) -> SyncInformer:
-        """on_change is called in the informer's own thread."""
+        """Like `Client.informer`. on_change is called in the informer's own thread."""
 
         def make() -> tuple[Client, Any]:
             client = self._make()
@@ -281,7 +281,7 @@ class SyncClient:
     ) -> None:
         finish(self._client.cp(source, to, container, namespace=namespace))
 
-    # last, because it would hide the built-in type that the others use
+    # Defined last, because it would shadow the built-in `list` in the other methods' annotations.
     def list(
         self,
         kind: Any,

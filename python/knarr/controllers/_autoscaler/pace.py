@@ -21,7 +21,7 @@ _WITHIN_RANGE: Final = ("DesiredWithinRange", "the desired count is within the a
 
 
 class ScaleEvent(NamedTuple):
-    """A rescaling."""
+    """A past change of the replica count."""
 
     by: int  # the number of pods, negative for fewer
     at: datetime
@@ -92,7 +92,7 @@ def _highest_recommendation(past: History, wanted: int, now: datetime) -> int:
 
 
 def _stabilize(past: History, current: int, wanted: int, now: datetime, window_up: int, window_down: int) -> int:
-    """Scale up at most to the lowest recommendation of one window, and down at most to the highest of the other."""
+    """Clamp `current` between the scale-up window's lowest recommendation and the scale-down window's highest."""
     after_up, after_down = (now - timedelta(seconds=window) for window in (window_up, window_down))
     lowest = min([wanted, *(one.replicas for one in past.recommended if one.at > after_up)])
     highest = max([wanted, *(one.replicas for one in past.recommended if one.at > after_down)])

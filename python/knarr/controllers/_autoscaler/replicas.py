@@ -25,7 +25,7 @@ from knarr.values import duration_seconds
 _CPU_INITIALIZATION: Final = timedelta(
     minutes=5
 )  # during this time after its start, a pod's CPU counts only while it is ready
-_READINESS_DELAY: Final = timedelta(seconds=30)  # a pod that has not been ready since then counts as never ready
+_READINESS_DELAY: Final = timedelta(seconds=30)  # a pod unready since this soon after its start was never ready
 
 
 class MetricsError(Exception):
@@ -45,7 +45,7 @@ class Decision(NamedTuple):
 
     replicas: int
     average: int  # a pod's usage, in thousandths
-    percent: int | None = None  # of its request, if that is the target
+    percent: int | None = None  # usage relative to the request, for a Utilization target
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,8 +130,8 @@ def decide(
 def _group_pods(
     pods: Sequence[Object], given: Mapping[str, Usage], resource: str, now: datetime
 ) -> tuple[int, list[str], list[str], dict[str, int]]:
-    """The number of pods that count, those that are starting, those without metrics, and the usage of those that
-    count."""
+    """Returns the number of ready pods, the names of starting pods, the names of pods without metrics, and the usage of
+    each counted pod."""
     ready, starting, missing = 0, [], []
     counted = {name: usage.amount for name, usage in given.items()}
     for pod in pods:

@@ -110,7 +110,7 @@ def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], Cer
 def _subject(request: x509.CertificateSigningRequest) -> x509.Name:
     """The subject with only the attributes that Go parses, because kubectl showed the approver no others."""
     find = request.subject.get_attributes_for_oid
-    if len(find(NameOID.COMMON_NAME)) > 1:  # readers disagree about which one is the user
+    if len(find(NameOID.COMMON_NAME)) > 1:  # parsers disagree about which common name is the user
         raise Rejected("subject has more than one common name")
     return x509.Name([attribute for oid in _SUBJECT_ATTRIBUTES for attribute in find(oid)])
 

@@ -51,7 +51,7 @@ class Schedule:
         self.clock = Clock(zone)
 
     def after(self, instant: int) -> int | None:
-        """The next time; None if there is none in the next years."""
+        """The next scheduled time after `instant`, or None if there is none within _SEARCH_YEARS."""
         times = self._times
         if times.every:
             return instant + times.every
@@ -78,12 +78,12 @@ class Schedule:
         interval."""
         if self._times.every:
             return now - (now - first) % self._times.every
-        # Schedules may be irregular: go back further and further, then bisect, because a dense one has many times.
+        # Schedules may be irregular or dense: double the window until it contains a run, then bisect.
         while (following := self.after(max(first, now - distance))) is None or following > now:
             if now - distance <= first:
                 return first
             distance *= 2
-        found, end = following, now  # there is no time after `end` until now
+        found, end = following, now  # no run is scheduled between `end` and now
         while found < end:
             middle = (found + end) // 2
             if (following := self.after(middle)) is not None and following <= now:
@@ -106,7 +106,7 @@ class DueRun(NamedTuple):
 
 
 def due(schedule: Schedule, since: int, now: int) -> DueRun:
-    """Raises ValueError for a schedule that never runs."""
+    """The latest run that became due after `since`. Raises ValueError for a schedule that never runs."""
     first = schedule.after(since)
     second = schedule.after(first) if first is not None else None
     if first is None or second is None:

@@ -77,7 +77,7 @@ class Pod(NamedTuple):
 
     @property
     def target(self) -> str:
-        """The node that it is on or will be on; "" if it names none."""
+        """The node that the pod is bound to or requires, or "" if it names none."""
         if self.node:
             return self.node
         for term in self.terms or ():
@@ -91,7 +91,7 @@ class Pod(NamedTuple):
         return self.phase in ("Succeeded", "Failed")
 
     def wait(self, found: DaemonSet, now: datetime) -> float | None:
-        """Seconds until it counts as available: 0 now, None not ready."""
+        """Seconds until the pod counts as available, or None if it is not ready."""
         return available_in(self.ready, self.ready_since, found.min_ready, now)
 
 

@@ -21,7 +21,7 @@ Pair: TypeAlias = tuple[Pod | None, Pod | None] | None
 
 @dataclass(slots=True)
 class Step:
-    """Pods to delete, and nodes that get a new one."""
+    """Pods to delete, and nodes that get a new pod."""
 
     delete: list[Pod] = field(default_factory=list)
     create: list[str] = field(default_factory=list)
@@ -61,8 +61,8 @@ def replace(
     now: datetime,
     refusals: Mapping[str, int],
 ) -> Step:
-    """The next step. on_nodes: the pods of each node; wanted: the nodes that should have one. Nodes with
-    fewer refusals go first."""
+    """Plan the next step of the rollout. on_nodes: the pods of each node; wanted: the nodes that should run a pod.
+    Nodes with fewer rejected writes go first."""
     bounds = found.rolling or {}
     unavailable, surge = (
         resolve_percentage(bounds.get(bound), len(wanted)) for bound in ("maxUnavailable", "maxSurge")

@@ -106,12 +106,12 @@ class ReplicaSet(NamedTuple):
 
     @property
     def uncertain(self) -> bool:
-        """Whether it may have more available pods than `available`, which must not be removed as broken ones."""
+        """Whether a stale status may hide available pods, which must not be removed as unhealthy."""
         return not self.observed and min(self.counted("availableReplicas"), self.replicas) > 0
 
 
 class Pod(NamedTuple):
-    """Only Recreate reads this: whether old pods are still running."""
+    """A pod's phase, from which the Recreate strategy learns whether old pods are still running."""
 
     namespace: str
     name: str
@@ -139,7 +139,7 @@ def _bounds(surge: int | str | None, unavailable: int | str | None, replicas: in
 
 
 def max_unavailable(deployment: Deployment) -> int:
-    """Never more than the number of replicas."""
+    """maxUnavailable as a number of pods, capped at the number of replicas."""
     if not deployment.rolling or deployment.replicas == 0:
         return 0
     return min(bounds(deployment)[1], deployment.replicas)
@@ -256,7 +256,7 @@ def _proportional_sizes(deployment: Deployment, active: list[ReplicaSet]) -> dic
 
 
 def _scaled_size(deployment: Deployment, row: ReplicaSet, allowed: int) -> int:
-    """The size at which a set has the same part of `allowed` as it had of the earlier total."""
+    """The set's new size: the same fraction of `allowed` as it had of the previous total."""
     if not allowed:
         return 0
     before = row.annotated_size(MAXIMUM) or int((deployment.status or {}).get("replicas") or 0)

@@ -32,7 +32,7 @@ def new_condition(kind: str, status: str, reason: str, message: str, now: dateti
 def calculate(
     deployment: Deployment, new: ReplicaSet | None, sets: list[ReplicaSet], conditions: list[Object], now: datetime
 ) -> Object:
-    """The counts and the condition Available."""
+    """Build the status with its replica counts and the Available condition."""
     available = sum(row.counted("availableReplicas") for row in sets)
     status: Object = {
         "observedGeneration": deployment.generation or 0,

@@ -65,11 +65,11 @@ class Total(NamedTuple):
 
 
 class _Lookup(NamedTuple):
-    """A controller that no view has."""
+    """A controller that is in no view, so its scale must be fetched."""
 
     owner: Object
     pod: str  # one of its pods
-    below: Workload | None = None  # the ReplicaSet that counts if it is gone
+    below: Workload | None = None  # the ReplicaSet to count instead if the owner is gone
 
 
 def total(views: Views, namespace: str, pods: Iterable[tuple[str, list[Object] | None]]) -> Total:
@@ -133,7 +133,7 @@ def _row(views: Views, namespace: str, owner: Object) -> Workload | None:
 
 
 def _deployment_of(row: Workload, reference: Object) -> Object | None:
-    """A Deployment sets the number of pods for all its ReplicaSets together."""
+    """The reference to a ReplicaSet's Deployment, whose scale covers all of its ReplicaSets."""
     above = find_controller(row.owners) if reference["kind"] == "ReplicaSet" else None
     return above if above is not None and above["kind"] == "Deployment" and _watch(above) else None
 

@@ -20,8 +20,8 @@ _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def ended_at(pod: PodDetail, outcome: Outcome) -> datetime:
-    """When its last container ended, sidecars included. If nobody saw all of them end, the time when it was last ready
-    or was deleted."""
+    """When the pod's last container ended, sidecars included. If not all of them are recorded as terminated, the time
+    when the pod became unready or was deleted."""
     states = [each.get("state") or {} for each in (*(outcome.containers or ()), *(outcome.init_containers or ()))]
     if pod.phase in ("Succeeded", "Failed") and pod.ended_at and all("terminated" in state for state in states):
         # Times in the same format can be compared as text.

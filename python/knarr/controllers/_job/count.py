@@ -84,7 +84,7 @@ class JobState:
         uncounted = self.status.get("uncountedTerminatedPods") or {}
         self.uncounted_successes: list[str] = uncounted.get("succeeded") or []
         self.uncounted_failures: list[str] = uncounted.get("failed") or []
-        #: These keep the outcome that the status has for them, even if their phase changes.
+        #: These pods keep the outcome recorded in the status, even if their phase changes.
         self.uncounted = {*self.uncounted_successes, *self.uncounted_failures}
         self.active = [pod for pod in self.pods if pod.active]
 
@@ -121,7 +121,7 @@ class JobState:
         return known
 
     def valid(self, pod: Pod) -> bool:
-        """Whether its index belongs to the Job, if that has indexes."""
+        """Whether the pod's completion index is in range. Always true if the Job is not indexed."""
         return not self.indexed or 0 <= pod.number < (self.completions or 0)
 
     @cached_property
@@ -143,13 +143,13 @@ class JobState:
 
     @cached_property
     def succeeded_indexes(self) -> Intervals:
-        """An index keeps its first outcome, because the server refuses a status that has it in both lists."""
+        """The completed indexes, excluding those already failed: the server rejects an index in both lists."""
         ended = (p.number for p in self.pods if p.phase == "Succeeded" and p.tracked and self.valid(p))
         return self._extended("completedIndexes", ended, self._recorded("failedIndexes"))
 
     @cached_property
     def failed_indexes(self) -> Intervals | None:
-        """None if failures are not limited per index."""
+        """The failed indexes, or None if failures are not limited per index."""
         if self.index_limit is None:
             return None
         ended = (pod.number for pod in self.pods if self._fails_index(pod))
@@ -209,7 +209,7 @@ def writes(
     tally = _tally(count, ending)
     now = format_time(count.now)
     start = count.status.get("startTime")
-    # The server requires a start time of a finished Job, unless that had nothing to do.
+    # The server requires a finished Job to have a start time, unless `completions` is 0.
     started = not count.spec.get("suspend") or (ending is not None and count.completions != 0)
     if change == "Resumed" or (start is None and started):
         start = now
@@ -288,7 +288,7 @@ def _tally(count: JobState, ending: FinishCondition | None) -> _Tally:
         int(count.status.get("failed") or 0) + len(count.uncounted_failures) - len(failing),
         succeeding,
         failing,
-        # Every uid that becomes a number must lose its finalizer in the same plan, or its pod would count again.
+        # A uid that is added to a counter must lose its finalizer in the same plan, or its pod would count twice.
         [pod for pod in count.pods if pod.uid in count.uncounted and pod.tracked],
     )
     kept = {pod.uid for pod in count.replaced.values()}

@@ -15,7 +15,7 @@ Intervals: TypeAlias = list[tuple[int, int]]
 
 
 def parse(text: str, completions: int) -> Intervals:
-    """Ignores indexes from `completions` on, and everything that cannot be parsed."""
+    """Parse a list such as `0,2-4`, ignoring malformed parts and indexes from `completions` on."""
     found: Intervals = []
     for part in filter(None, text.split(",")):
         first, dash, last = part.partition("-")

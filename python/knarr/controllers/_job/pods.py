@@ -41,7 +41,7 @@ class Job(NamedTuple):
 
     @property
     def is_managed(self) -> bool:
-        """Whether it does not belong to another controller."""
+        """Whether `spec.managedBy` leaves the Job to this controller."""
         return bool((self.spec or {}).get("managedBy", CONTROLLER) == CONTROLLER)
 
 

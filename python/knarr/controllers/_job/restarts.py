@@ -27,8 +27,8 @@ class Restarts:
     complete: bool = True  # all pods have been read
 
     def reach_limit(self, limit: int, pods: list[Pod], views: Views) -> bool:
-        """Whether the pending and running pods have this many restarts together. Until a pod is read, its highest
-        count stands in for its sum."""
+        """Whether the restarts of all pending and running pods add up to `limit`. Until a pod has been fetched, its
+        highest container count is used as a lower bound."""
         restarted = [pod for pod in pods if _lower_bound(pod) and pod.phase in ("Pending", "Running")]
         if sum(map(_lower_bound, restarted)) >= limit:
             return True

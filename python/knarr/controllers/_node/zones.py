@@ -40,7 +40,7 @@ class Zone:
     """A token bucket for the evictions in one zone."""
 
     rate: float  # nodes per second
-    tokens: float = 1.0  # how many nodes may lose their pods now; at most one is saved
+    tokens: float = 1.0  # how many nodes may start evictions now; capped at 1
     at: datetime | None = None
 
 
@@ -71,7 +71,7 @@ class Zones:
             self.zones[name].rate = _rate(unhealthy, well, given)
 
     def wait(self, name: str, now: datetime) -> float:
-        """Seconds until one more node of this zone may lose its pods. 0: now; the node is then counted."""
+        """Take an eviction token from the zone and return 0, or return the seconds until a token is available."""
         zone = self.zones.get(name)
         if zone is None or self.stopped or zone.rate <= 0:
             return _NEVER

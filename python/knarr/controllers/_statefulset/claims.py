@@ -181,7 +181,7 @@ def confirm_unchanged(views: Views, found: StatefulSet) -> None:
 
 
 def _policy_deletes(found: StatefulSet, when: str) -> bool:
-    """Whether claims are deleted in this case."""
+    """Whether the retention policy `when` (whenDeleted or whenScaled) is Delete."""
     return bool((found.given("persistentVolumeClaimRetentionPolicy") or {}).get(when) == "Delete")
 
 
@@ -210,7 +210,7 @@ def _managed_claims(views: Views, found: StatefulSet, member: Member) -> list[Cl
 
 
 def _set_owners(claim: Claim, owners: list[Object], group: int) -> list[Write]:
-    """One patch, or none if the claim has these owners."""
+    """A patch that sets the claim's owners, or nothing if they already match."""
 
     def brief(references: list[Object]) -> list[tuple[str, bool]]:
         return sorted((owner["uid"], bool(owner.get("controller"))) for owner in references)

@@ -21,8 +21,8 @@ class Matcher:
         self._views = views
 
     def best(self, claim: Claim, taken: Set[str]) -> Volume | None:
-        """For a claim that names no volume: one that is reserved for it, or else the free one with the fewest access
-        modes, and of those the smallest. taken: the names of volumes to leave out."""
+        """Choose a volume for a claim that names none. A reserved volume wins, then the free volume with the fewest
+        access modes, then the smallest. taken: the names of volumes to skip."""
         reserved = [
             volume
             for volume in volumes_naming(self._views, claim.namespace, claim.name)

@@ -85,7 +85,7 @@ class Volume(NamedTuple):
 
     @property
     def is_free(self) -> bool:
-        """Whether it names no claim, not even an empty one."""
+        """Whether the volume has no claimRef. An empty claimRef counts as set."""
         return self.get("claimRef") is None
 
     @property
@@ -107,7 +107,7 @@ class Volume(NamedTuple):
         return {"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}}}
 
     def is_for(self, claim: Claim) -> bool:
-        """Whether it names this claim. If it was named before the claim existed, there is no uid."""
+        """Whether the volume's claimRef points to this claim. A pre-bound claimRef has no uid."""
         return self.claim_key == (claim.namespace, claim.name) and self.claim_uid in ("", claim.uid)
 
 
@@ -163,7 +163,7 @@ def require_claim_unchanged(claim: Claim) -> Write:
 
 
 def patch_claim(claim: Claim, body: Object, group: int = 0) -> Write:
-    """Fails if the claim has changed since it was read."""
+    """A patch of the claim that fails if the claim has changed since it was read."""
     return Write(
         "patch",
         PERSISTENT_VOLUME_CLAIMS,
@@ -177,7 +177,7 @@ def patch_claim(claim: Claim, body: Object, group: int = 0) -> Write:
 
 
 def patch_volume(volume: Volume, body: Object, group: int = 0) -> Write:
-    """Fails if the volume has changed since it was read."""
+    """A patch of the volume that fails if the volume has changed since it was read."""
     return Write(
         "patch", PERSISTENT_VOLUMES, "", volume.name, body, uid=volume.uid, revision=volume.revision, group=group
     )

@@ -316,7 +316,7 @@ def bind(controller: Controller, views: Mapping[Resource, View], settings: Mappi
 
 
 def keys_of(every: Every, lens: Lens[Any]) -> list[str]:
-    """lens: any one of the resource."""
+    """The keys that `every` wakes. lens: any lens over the resource."""
     rows = lens.all() if every.with_field is None else lens.with_field(*every.with_field)
     return [f"{row.namespace}/{row.name}" for row in rows]
 

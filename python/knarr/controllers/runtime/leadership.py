@@ -29,7 +29,7 @@ _CATCH_UP: Final = (
 
 
 class Leadership:
-    """client: for the server on this host, and no other."""
+    """Tracks whether the local server is the leader. `client` must connect to that server only."""
 
     def __init__(self, client: Client) -> None:
         self._client = client

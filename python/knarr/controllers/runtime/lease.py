@@ -57,7 +57,7 @@ async def lead(election: Election | None, stop: asyncio.Event, work: Callable[[]
 
 
 async def _run_until_stopped(stop: asyncio.Event, work: Coroutine[Any, Any, None]) -> bool:
-    """Whether the work ended before the stop."""
+    """Run `work` until it ends or `stop` is set. Returns whether it ended."""
     task, stopping = asyncio.create_task(work), asyncio.create_task(stop.wait())
     await asyncio.wait([task, stopping], return_when=asyncio.FIRST_COMPLETED)
     ended = task.done()
@@ -67,7 +67,7 @@ async def _run_until_stopped(stop: asyncio.Event, work: Coroutine[Any, Any, None
 
 
 class Election:
-    """client: nothing else may send requests with it from Python, because the renewal uses it in another thread."""
+    """A candidate for a Lease. No other Python code may use `client`, because the renewal thread does."""
 
     def __init__(self, client: Client, name: str, identity: str) -> None:
         self._client = client
@@ -110,7 +110,7 @@ class Election:
         raise LostLease(f"{self._name} could not be renewed for {_RENEW_DEADLINE:.0f} s")
 
     async def release(self) -> None:
-        """Release it, so that another candidate can take it at once."""
+        """Release the Lease, so that another candidate can take it at once."""
         try:
             try:
                 await self._clear_holder()

@@ -77,7 +77,7 @@ def run(config: RunConfig) -> None:
 
 
 def run_until_outdated(configure: Callable[[], tuple[RunConfig, Coroutine[Any, Any, None]]]) -> None:
-    """Like `run`, and starts again with a new configuration whenever the coroutine that came with the last returns."""
+    """Like `run`, but restarts whenever the coroutine from `configure` returns, calling `configure` again."""
 
     async def serve_each() -> None:
         stop = _stop_on_signals()
@@ -130,7 +130,7 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
             settings["root_ca"] = file.read()
     metrics = Metrics()
     for controller in controllers:
-        metrics.queue(controller.name)  # also on a master that does not lead
+        metrics.queue(controller.name)  # a follower exports these metrics too
     sources: dict[Resource, Source] = {}
     for resource, (fields, indexes, labels) in union(controllers).items():
         sources[resource] = Source(client, resource, View(fields, indexes=indexes, label_index=labels))
@@ -161,7 +161,7 @@ async def _work(config: RunConfig, connection: Connection, client: HttpClient, m
 
 
 async def _until(end: Coroutine[Any, Any, None], work: Coroutine[Any, Any, None]) -> None:
-    """Run the work until it is time to end; its exceptions are raised."""
+    """Run `work` until it or `end` completes. Exceptions propagate."""
     tasks = [asyncio.create_task(end), asyncio.create_task(work)]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -46,7 +46,7 @@ class Counters:
 
 @dataclass(slots=True)
 class QueueMetrics:
-    """waited: takes the seconds that a key was in the queue."""
+    """The metrics of one work queue. waited: called with the seconds that a key spent queued."""
 
     waited: Callable[[float], None] = lambda _seconds: None
     adds: int = 0
@@ -86,8 +86,8 @@ async def serve_port(metrics: Metrics, port: int) -> None:
 
 
 async def serve_socket(metrics: Metrics, path: Path) -> None:
-    """The same for the API server on this host, which adds the text to its own. So the metrics of the process get
-    other names."""
+    """Serve the metrics on a Unix socket to the local API server, which appends them to its own. The process metrics
+    get another prefix to avoid a clash."""
     with socket.socket(socket.AF_UNIX) as listener:
         try:
             _bind(listener, path)

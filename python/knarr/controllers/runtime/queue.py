@@ -25,12 +25,8 @@ _RETRY_MAX: Final = 60.0  # seconds
 
 
 class WorkQueue:
-    """A queue of keys in which namespaces take turns.
-
-    namespace_of: whose turn a key takes.
-    busy: while this many keys are being processed, a further worker only gets a key of a namespace that has none
-        among them.
-    """
+    """A queue of keys that serves namespaces round-robin. namespace_of: maps a key to its namespace. busy: once this
+    many keys are in progress, further workers only get keys of namespaces that have none in progress."""
 
     def __init__(
         self,
@@ -43,11 +39,11 @@ class WorkQueue:
         self._busy = busy
         self._ready: OrderedDict[str, deque[str]] = OrderedDict()  # by namespace, in the order of their turns
         self._ready_count = 0
-        self._dirty: dict[str, float] = {}  # with the time at which each was added
-        self._active: dict[str, str] = {}  # with their namespaces
+        self._dirty: dict[str, float] = {}  # queued key -> when it was added
+        self._active: dict[str, str] = {}  # key in progress -> its namespace
         self._active_counts: Counter[str] = Counter()  # by namespace
         self._failures: dict[str, int] = {}
-        # stored with their times, because uvloop's handle of a timer that is due at once does not know its time
+        # Each timer is stored with its deadline, because uvloop's handle of an already due timer has none.
         self._timers: dict[str, tuple[float, asyncio.Handle]] = {}
         self._waiters: deque[asyncio.Future[None]] = deque()
 
@@ -68,7 +64,7 @@ class WorkQueue:
             self._enqueue(key)
 
     def add_after(self, key: str, seconds: float) -> None:
-        """Add it later; of several times, the earliest counts."""
+        """Add the key after a delay. If it already has a timer, the earlier deadline wins."""
         loop = asyncio.get_running_loop()
         when = loop.time() + seconds
         if key in self._timers:
@@ -110,7 +106,7 @@ class WorkQueue:
             self._wake()
 
     def retry(self, key: str) -> float:
-        """Add it again after the key's back-off, which is returned."""
+        """Requeue the key after its back-off. Returns the delay in seconds."""
         failures = self._failures.get(key, 0)
         self._failures[key] = failures + 1
         self._metrics.retries += 1
@@ -137,7 +133,7 @@ class WorkQueue:
         self._wake()
 
     def _next_namespace(self) -> str | None:
-        for namespace in self._ready:  # at most one for each worker is skipped
+        for namespace in self._ready:  # skips at most one namespace per worker
             if len(self._active) < self._busy or namespace not in self._active_counts:
                 return namespace
         return None

@@ -96,7 +96,7 @@ def rules(controller: Controller) -> list[dict[str, list[str]]]:
 
 
 def table() -> str:
-    """The committed text with the roles of all controllers."""
+    """The contents of roles.json: the roles of all controllers."""
     from knarr.controllers import load
 
     return json.dumps({"apiVersion": "v1", "kind": "List", "items": roles(load())}, indent=1) + "\n"

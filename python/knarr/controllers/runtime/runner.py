@@ -45,17 +45,17 @@ _log = logging.getLogger(__name__)
 _EXPECT_MAX: Final = 300.0  # seconds a key waits for its own writes, as client-go controllers' ExpectationsTimeout
 _STATUS_INTERVAL: Final = 0.1  # seconds between two writes of one key's status; what is left out is planned again
 _TIMES_MAX: Final = 1000  # the number of keys whose times are kept before old ones are dropped
-# If the last reconcile of a key only had to write its status, the key waits for a moment, and for at least this many
-# times as long as that reconcile took. If many pods start, this causes few reconciles of their owner.
+# After a reconcile that only wrote a status, the key is delayed by this multiple of the reconcile's duration. This
+# keeps an owner's reconciles few while many of its pods start.
 _DEBOUNCE_FACTOR: Final = 15
 _DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
-_SPARE_WORKERS: Final = 10  # for namespaces whose keys would wait for those of others
+_SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot starve the others
 _QUESTIONS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
 _TIME_SLICE: Final = 0.005  # seconds after which a worker lets the other tasks run
 _REJECTED: Final = (400, 413, 422)  # the codes for a write whose content is at fault
 _REQUEUE_MIN: Final = 1.0  # seconds before the requeue_after of a plan that has failed takes effect
-_PERSISTENT: Final = 0.5  # seconds of back-off, from which a rejected write is no longer a race with another writer
+_PERSISTENT: Final = 0.5  # once the back-off reaches this many seconds, a rejection is not just a race
 
 
 class Runner:
@@ -142,7 +142,7 @@ class Runner:
         self._views.catalog = catalog
 
     def _namespace_of(self, key: str) -> str:
-        """The uid of a deleted owner counts for the namespace of its first dependent."""
+        """The namespace that a key is charged to. A deleted owner's uid uses that of its first dependent."""
         if not self.controller.ownership:
             namespace, _, name = key.partition("/")
             return name if not namespace and self._has_namespace_keys else namespace
@@ -180,7 +180,7 @@ class Runner:
         assert worker is not None
         turn_began = time.monotonic()
         while not worker.cancelling():  # a reconcile may swallow the cancellation
-            # A key without writes awaits nothing, and a long queue of them would stop all other controllers.
+            # Yield now and then: keys without writes never await, and would starve the other controllers.
             if len(self.queue) and time.monotonic() - turn_began > _TIME_SLICE:
                 await asyncio.sleep(0)
                 turn_began = time.monotonic()
@@ -287,7 +287,7 @@ class Runner:
             await self._shares.wait(self.queue.namespace(key))
 
     async def _wait_for_lease(self) -> None:
-        """If the Lease was lost while the event loop was blocked, the workers run before they are cancelled."""
+        """Block while the Lease is not held. After a stalled event loop, workers may run before they are cancelled."""
         while not self._may_act():  # noqa: ASYNC110 - another thread renews it
             await asyncio.sleep(_LEASE_POLL)
 
@@ -351,7 +351,7 @@ class Runner:
         return wait
 
     async def _execute(self, key: str, plan: Plan) -> ApiError | None:
-        """The first failure, or None if everything is written."""
+        """Execute the plan. Returns the first failure, or None if all writes succeeded."""
         try:
             client = self._client = self._client or await self._connect()
         except ApiError as error:
@@ -396,7 +396,7 @@ class Runner:
         entry = (source, revision, uid, time.monotonic() + _EXPECT_MAX)
         if not _is_observed(*entry):
             self._expected.setdefault(key, []).append(entry)
-        if len(self._expected) > self._expected_max:  # the key of a deleted object never comes again
+        if len(self._expected) > self._expected_max:  # prune: keys of deleted objects are never reconciled again
             pending = self._expected.items()
             self._expected = {key: each for key, each in pending if not all(_is_observed(*one) for one in each)}
             self._expected_max = max(_TIMES_MAX, 2 * len(self._expected))

@@ -16,7 +16,7 @@ from knarr.controllers.runtime.declare import Controller
 from knarr.controllers.runtime.wakes import Itself, ItsNamespace
 
 FREE_SECONDS: Final = 0.005
-"""The CPU time of one reconcile that causes no pause. Ordinary ones take far less."""
+"""The CPU time that a reconcile may take without pausing its namespace. Ordinary reconciles take far less."""
 _CONTENDED_SECONDS: Final = 10.0  # how long after another namespace's reconcile the shares apply
 CONTENDED_WRITES: Final = 16
 """The concurrent writes of a namespace's large plans while other namespaces have work."""
@@ -51,7 +51,7 @@ class Shares:
         self._pauses: dict[str, _Pause] = {}
         self._write_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._last = ("", -math.inf)  # the namespace and time of the last reconcile
-        self._other_at = -math.inf  # the time of the last one in any other namespace
+        self._other_at = -math.inf  # when any other namespace last reconciled
 
     def charge(self, namespace: str, seconds: float) -> None:
         if not namespace:

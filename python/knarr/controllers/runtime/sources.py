@@ -201,6 +201,6 @@ class CatalogSources:
             self._on_gone(resource)
         for source in fresh:
             self._on_new(source)
-        for source in fresh:  # only when all are complete, because an owner may be of any kind
+        for source in fresh:  # dispatch after all lists have ended, because an owner may be of any kind
             source.dispatch()
         return unlisted

@@ -14,8 +14,8 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wakes:
-    """The common part. fields: only changes of these paths count, and created and deleted objects; None: all fields of
-    the row."""
+    """The base class of the mappings. fields: the paths whose changes wake a key (None: all fields of the row).
+    Creations and deletions always do."""
 
     fields: tuple[str, ...] | None = None
 

@@ -185,7 +185,7 @@ def _key(item: Object, key: str) -> Any:
 
 
 def _text(value: Any) -> str:
-    """As Go prints it with %v."""
+    """Format a value like Go's %v."""
     match value:
         case None:
             return "<nil>"
@@ -226,7 +226,7 @@ def _deletions(patch: Object) -> Object:
 
 
 def _without_nulls(patch: Object) -> Object:
-    """What a patch sets. An empty object is a value, unless it became empty here."""
+    """The patch without its deletions. Empty objects stay, unless they held only deletions."""
     kept: Object = {}
     for name, value in patch.items():
         if isinstance(value, dict) and value:

@@ -28,7 +28,7 @@ Entry = dict[str, Any]
 
 
 def manager(flags: Flags) -> str:
-    """The name that will own the fields."""
+    """The name of the field manager."""
     name: str = flags.field_manager
     return SERVER_SIDE if flags.server_side and not flags.is_given("field-manager") else name
 
@@ -53,7 +53,7 @@ def migrate(session: Session, place: Place, item: Object, query: Mapping[str, st
                 wanted = transfer_ownership(wanted, name, owner)
             if wanted == entries:
                 return item, False
-            # not `test` but `replace`: then a concurrent change is a Conflict, and not an invalid request
+            # Use `replace`, not `test`, so that a concurrent change gives a Conflict instead of an invalid request.
             patch = [
                 {"op": "replace", "path": "/metadata/managedFields", "value": wanted},
                 {"op": "replace", "path": "/metadata/resourceVersion", "value": item["metadata"]["resourceVersion"]},
@@ -78,7 +78,7 @@ def _keep_annotation(session: Session, place: Place, item: Object, query: Mappin
 
 
 def _owners(item: Object, operation: str) -> list[Entry]:
-    """The managers that own the annotation."""
+    """The managedFields entries that own the last-applied annotation."""
     path = ("f:metadata", "f:annotations", f"f:{LAST_APPLIED}")
     found = []
     for entry in item["metadata"].get("managedFields") or []:
@@ -114,8 +114,8 @@ def transfer_ownership(entries: Sequence[Entry], old: str, new: str) -> list[Ent
 
 
 def field_union(left: Entry, right: Entry) -> Entry:
-    """The fields of both sets. In this format, {} is a field, and {"f:a": {}} a field within one that is itself in the
-    set only if there is a `.`, too."""
+    """The union of two FieldsV1 sets. In this format, {} marks a member. A field with children, such as {"f:a": {}}, is
+    itself a member only if it also has the key `.`."""
     if left == right:
         return left
     left, right = left or {".": {}}, right or {".": {}}

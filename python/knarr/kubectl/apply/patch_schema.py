@@ -26,8 +26,8 @@ class Rule:
     """How a patch merges a field."""
 
     strategy: str = ""  # `merge`, `replace`, or "" for the usual one: objects are merged, lists replaced
-    key: str = ""  # identifies the items of a merged list; "" for a list of plain values
-    retain: bool = False  # the patch names all fields that stay
+    key: str = ""  # the merge key of a list's items; "" for a list of scalars
+    retain: bool = False  # retainKeys: the patch lists all fields to keep
 
 
 @dataclass(frozen=True, slots=True)

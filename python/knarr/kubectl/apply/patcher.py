@@ -33,8 +33,8 @@ class Update:
     overwrite: bool = True  # whether it may change what others have changed
 
     def send(self, live: Object, *, locked: bool = False) -> Object:
-        """Returns the new state. locked: refuse if somebody else has changed the object since `live`; otherwise, try
-        again with the new state. Raises ApiError, CommandError."""
+        """Send the patch and return the updated object. locked: fail if the object has changed since `live`, instead of
+        retrying with its new state. Raises ApiError, CommandError."""
         for attempt in range(_RETRIES + 1):
             if attempt:
                 time.sleep(0 if attempt == 1 else 1)

@@ -30,7 +30,7 @@ _KINDS: Final = (
 
 
 def prunable_kinds(session: Session, words: Sequence[str]) -> list[Served]:
-    """The kinds that may be pruned; without any word, the usual ones. Raises CommandError."""
+    """The kinds that may be pruned; kubectl's defaults if `words` is empty. Raises CommandError."""
     found = []
     for word in words or _KINDS:
         if word.count("/") != 2:

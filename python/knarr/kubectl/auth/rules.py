@@ -38,7 +38,7 @@ _SPECIAL: Final = {
 
 
 class Target(NamedTuple):
-    """What a rule is about."""
+    """A resource that an RBAC rule applies to."""
 
     resource: str
     group: str
@@ -98,7 +98,7 @@ def rules(allowed: Sequence[str], wanted: Iterable[Target], names: Sequence[str]
 
 
 def subjects(flags: Flags) -> list[Object]:
-    """Raises CommandError."""
+    """Build RBAC subjects from --user, --group and --serviceaccount. Raises CommandError."""
     found: list[Object] = [{"kind": "User", "apiGroup": GROUP, "name": name} for name in flags.user]
     found += [{"kind": "Group", "apiGroup": GROUP, "name": name} for name in flags.group]
     for account in flags.serviceaccount:

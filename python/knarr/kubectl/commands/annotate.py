@@ -22,7 +22,7 @@ from knarr.kubectl.resource.label_annotate import (
 from knarr.kubectl.resource.mutation import field_manager, query, record_cause
 from knarr.kubectl.session import Object, Session
 
-#: Says why a Deployment has changed, so a new value is expected.
+#: This annotation may always be overwritten, because it records the cause of the latest change.
 _CAUSE: Final = "kubernetes.io/change-cause"
 
 

@@ -61,7 +61,7 @@ def _first_key(each: Served, sort_by: str) -> str:
 
 
 def _entry(each: Served) -> dict[str, object]:
-    """An APIResource."""
+    """Convert a served resource to an APIResource."""
     resource = each.resource
     names = {"name": resource.plural, "singularName": each.singular, "namespaced": resource.namespaced}
     group = {"group": resource.group} if resource.group else {}

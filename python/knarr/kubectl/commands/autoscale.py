@@ -60,8 +60,8 @@ def _metrics(flags: Flags) -> list[Object]:
 
 
 def target(resource: str, text: str) -> Object:
-    """`70%` of what the pods request, or an average amount: `500m`, `1Gi`. Numbers alone are millicores and MiB. Raises
-    CommandError."""
+    """Parse a metric target: a utilization (`70%`) or an average value (`500m`, `1Gi`). Bare numbers are millicores or
+    MiB. Raises CommandError."""
     text = text.strip()
     if text.endswith("%"):
         percent = text.removesuffix("%")

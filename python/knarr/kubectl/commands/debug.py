@@ -148,7 +148,7 @@ def _debug_in_pod(session: Session, wanted: DebugOptions, item: Item) -> tuple[P
     name = session.flags.container or _new_name(session, item.object)
     container = ephemeral_container(wanted, name, session.flags.target)
     _warn_if_not_root(session, item.object, container)
-    # without its order, the server would put the new container first
+    # Without $setElementOrder, the server would put the new container first.
     order = [{"name": each["name"]} for each in [*(item.object["spec"].get("ephemeralContainers") or []), container]]
     patch = {"spec": {"ephemeralContainers": [container], "$setElementOrder/ephemeralContainers": order}}
     try:

@@ -69,7 +69,7 @@ def _describe_by_prefix(session: Session, place: Place, error: NotFound) -> str:
 
 
 def _describe_missing(session: Session, target: Place | Item, error: ApiError) -> str:
-    """Events outlive their pod, and tell what became of it."""
+    """Describe a deleted pod by its remaining Events. Re-raises the error if there are none."""
     if isinstance(error, NotFound) and isinstance(target, Item) and session.flags.show_events:
         said = events_of_missing(session, target.object, error)
         if said:

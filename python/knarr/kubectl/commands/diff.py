@@ -31,7 +31,7 @@ from knarr.kubectl.resource.mutation import field_manager, without_last_applied
 from knarr.kubectl.session import Object, Place, Session
 
 _ATTEMPTS: Final = 4
-_ERROR: Final = 2  # 1 means that there are differences
+_ERROR: Final = 2  # the exit code for errors; 1 means that there are differences
 _MASK: Final = "***"
 
 
@@ -105,7 +105,7 @@ def _states(session: Session, item: Item, params: Mapping[str, str]) -> tuple[Ob
 
 
 def mask_secret(old: Object, new: Object) -> tuple[Object, Object]:
-    """Both states of a Secret, without its data. One can still see which values differ."""
+    """Mask the data in both versions of a Secret, still showing which values differ."""
     before, after = old.get("data") or {}, new.get("data") or {}
     different = {name for name in before if name in after and before[name] != after[name]}
 

@@ -52,7 +52,7 @@ def _selector(session: Session, text: str) -> str:
 
 
 def _watch(session: Session, place: Place, about: str, show: Printer) -> None:
-    """Without a resourceVersion, a watch begins with all events that exist."""
+    """Print existing events, then new ones. A watch without a resourceVersion delivers both."""
     for kind, event in session.changes(place.path(), {"fieldSelector": about}):
         if kind != "DELETED" and _is_wanted(session, event):
             show(event)
@@ -91,7 +91,7 @@ def _row(event: Object, *, with_namespace: bool) -> list[str]:
 
 
 def _last_seen(event: Object) -> str:
-    """`5s`, or `5s (x3 over 2m)`"""
+    """Format an event's age: `5s`, or `5s (x3 over 2m)`."""
     first = age(event.get("eventTime") or event.get("firstTimestamp"))
     series = event.get("series")
     if series:

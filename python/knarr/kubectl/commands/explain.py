@@ -50,7 +50,7 @@ def _explain(session: Session, line: Line) -> None:
 
 
 def _parse_field_path(session: Session, text: str) -> tuple[Served, list[str]]:
-    """`pods.spec`, or with a group: `deployments.apps.spec`."""
+    """Split `pods.spec` or `deployments.apps.spec` into the resource and the field path."""
     word, *path = text.split(".")
     found = [each for each in session.served if word.lower() in each.names and each.preferred]
     if not found:

@@ -35,7 +35,7 @@ def _expose(session: Session, line: Line) -> None:
         service = apply_overrides(_service(session, flags, item.object), flags)
         create(session, SERVICES, service, done="exposed")
 
-    # here, --selector is the service's
+    # --selector sets the new Service's selector, so it must not filter the objects.
     for_each(session, replace(line, flags=flags.without("selector")), expose)
 
 
@@ -106,7 +106,7 @@ def protocols(item: Object) -> dict[str, list[str]]:
 
 
 def _ports(flags: Flags, ports: list[str], known: dict[str, list[str]]) -> list[Object]:
-    """Several ports need names."""
+    """Build the Service's ports. They get names if there are several."""
     made: list[Object] = []
     for at, text in enumerate(ports, 1):
         port = number_or_name(text)

@@ -125,7 +125,7 @@ def _print_tables(session: Session, targets: Sequence[Place]) -> None:
 def _fetch_all(session: Session, targets: Sequence[Place], *, accept: str) -> tuple[Responses, list[Exception]]:
     """The server's responses for all targets, one for each page, and the errors."""
     flags = session.flags
-    # the server's tables have only the metadata of objects, and a list must be complete before it is sorted
+    # Sorting needs whole objects (tables carry only metadata by default) and an unpaginated list.
     query = {"includeObject": "Object", "limit": ""} if flags.sort_by else {}
     found: Responses = []
     errors: list[Exception] = []

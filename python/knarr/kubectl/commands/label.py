@@ -70,7 +70,7 @@ def _label(session: Session, line: Line) -> None:
 
 
 def _changes(words: list[str]) -> Changes:
-    """Raises CommandError."""
+    """Parse `key=value` and `key-` arguments. Raises CommandError."""
     changes = Changes({}, [])
     for word in words:
         if "=" not in word:

@@ -64,7 +64,7 @@ def _logs(session: Session, line: Line) -> None:
 
         asyncio.run(_print_concurrently(session, logs, flags.ignore_errors))
     except KeyboardInterrupt:
-        raise Exit(1) from None  # as kubectl does, but only here
+        raise Exit(1) from None  # kubectl exits with 1 on Ctrl-C, but only in `logs`
 
 
 def _check(flags: Flags, words: list[str], container: str) -> None:

@@ -48,7 +48,7 @@ def _port_forward(session: Session, line: Line) -> None:
     def fail(port: Port, reason: str) -> None:
         errors.put(f"an error occurred forwarding {port.local} -> {port.remote}: {reason}")
 
-    with suppress(KeyboardInterrupt):  # the usual end
+    with suppress(KeyboardInterrupt):  # Ctrl-C is the normal way to stop
         for listener, port in _listen_on_all(session, ports, where):
             announce = partial(put, f"Handling connection for {port.local}\n".encode())
             Forwarder(session.http, path, port.remote, listener, announce, partial(fail, port))

@@ -76,7 +76,7 @@ def _recreate(session: Session, items: list[Item]) -> None:
     """Delete the objects and create them anew."""
     flags = session.flags
     errors: list[Exception] = []
-    how = DeleteOptions.of(session, flags, flags.grace_period or 1)  # 0 could lose data
+    how = DeleteOptions.of(session, flags, flags.grace_period or 1)  # a grace period of 0 could lose data
     deleted = delete(session, [(item.place, item.source) for item in items], how, errors)
     raise_all([error for error in errors if not isinstance(error, NotFound)])
     wait(session, deleted, flags.timeout or _DELETE_TIMEOUT_SECONDS)

@@ -42,7 +42,7 @@ def _scale(session: Session, line: Line) -> None:
 
 
 def _resize(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> None:
-    """With a precondition, nobody may change the number in between. Raises CommandError if it is not met."""
+    """Set the replicas, atomically with any precondition. Raises CommandError if the precondition is not met."""
     path = place.path("scale")
     if flags.current_replicas == -1 and not flags.resource_version:
         session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, params)

@@ -50,7 +50,7 @@ def _taint(session: Session, line: Line) -> None:
 
 
 def _show(session: Session, node: Object, done: str) -> None:
-    """Unlike other commands, this one does not say that it was a dry run."""
+    """Print the result. Unlike other commands, `taint` does not mention a dry run."""
     flags = session.flags
     if flags.output or flags.template:
         show = printer if dry_run(flags) == "client" else draft_printer
@@ -60,7 +60,7 @@ def _show(session: Session, node: Object, done: str) -> None:
 
 
 def _split(words: list[str]) -> tuple[list[str], list[str]]:
-    """The words that name nodes, and the taints."""
+    """Split the arguments into node names and taints."""
     about = ["=" in word or ":" in word or word.endswith("-") for word in words]
     first = about.index(True) if True in about else len(words)
     if not all(about[first:]):
@@ -125,8 +125,8 @@ def _parse(text: str) -> Object:
 def apply_taints(
     known: list[Object], wanted: list[Object], removed: list[Object], *, overwrite: bool
 ) -> tuple[str, list[Object]]:
-    """What has been done to a node, in one word, and its new taints. Raises the errors for taints that it does not
-    have."""
+    """Returns the operation's name for the output, and the node's new taints. Raises an error for each taint to remove
+    that the node does not have."""
     taints = wanted + [taint for taint in known if not _find(wanted, taint)]
     added = len(taints) != len(known)
     errors: list[Exception] = []
@@ -149,7 +149,7 @@ def _find(taints: list[Object], wanted: Object) -> bool:
 
 
 def _matches(wanted: Object, taint: Object) -> bool:
-    """By key and effect. Without an effect, any matches."""
+    """Whether a taint has the wanted key and effect. A missing effect matches any."""
     return bool(taint["key"] == wanted["key"] and taint["effect"] == wanted.get("effect", taint["effect"]))
 
 

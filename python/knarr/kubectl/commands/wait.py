@@ -113,7 +113,7 @@ def _wait_for(session: Session, item: Item, test: Test, end: float) -> Object:
     """The object as soon as it passes the test. Raises NotFound, CommandError."""
     for found in states(session, item.place, _seconds_left(end)):
         if found is None:
-            found = session.get(item.place.path())  # says that it does not exist, unless it was created anew
+            found = session.get(item.place.path())  # raises NotFound, unless the object was recreated
         if test(found):
             return found
     raise _timeout_error(session, item.place)

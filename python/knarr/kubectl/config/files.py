@@ -143,7 +143,7 @@ def _rewrite(file: Path, work: Callable[[Object, dict[str, dict[str, Object]]], 
 
 @contextmanager
 def _locked(file: Path) -> Iterator[None]:
-    """kubectl's lock, so that neither overwrites the other's changes."""
+    """Hold kubectl's lock file, so that knarr and kubectl do not overwrite each other's changes."""
     lock = Path(f"{file}.lock")
     file.parent.mkdir(parents=True, exist_ok=True)
     try:
@@ -157,7 +157,7 @@ def _locked(file: Path) -> Iterator[None]:
 
 
 def _relative(path: str, folder: Path) -> str:
-    """Relative, unless the file is not below the folder of the kubeconfig."""
+    """Make a path relative to the kubeconfig's folder if it lies below that folder."""
     return str(Path(path).relative_to(folder)) if Path(path).is_relative_to(folder) else path
 
 

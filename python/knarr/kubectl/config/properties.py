@@ -27,7 +27,7 @@ class Property(NamedTuple):
 
 
 def parse(text: str) -> Property:
-    """Raises CommandError."""
+    """Parse a dotted property path. Raises CommandError."""
     if not text:
         raise CommandError("you must specify a property")
     first, *rest = text.split(".")

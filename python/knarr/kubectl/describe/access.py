@@ -77,7 +77,7 @@ def rows(rules: Sequence[Object]) -> list[Row]:
         for names in [[] if name is None else [name]]
     ]
     found += [([[verb], [], [], [], [url]], ("", [url], [], [verb])) for url, verb in urls]
-    # kubectl sorts by the text of Go values that have these parts
+    # kubectl sorts rules by their Go string form, which has these parts.
     return [row for _, row in sorted(found, key=lambda pair: format_value(pair[0]))]
 
 

@@ -46,7 +46,7 @@ def service(subject: Subject, text: Text) -> None:
         text.field("LoadBalancer Ingress", commas([_balancer_address(each) for each in balanced]))
     try:
         slices = _slices(subject, subject.name)
-    except ApiError:  # the rest is worth showing
+    except ApiError:  # describe the Service without endpoints
         slices = []
     for port in spec.get("ports") or []:
         name, protocol = port.get("name") or "<unset>", port.get("protocol", "")
@@ -67,7 +67,7 @@ def service(subject: Subject, text: Text) -> None:
 
 
 def _optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
-    """Fields that are left out if they are not set."""
+    """Write those of the fields that are set."""
     for title, field in fields.items():
         value = spec.get(field)
         if value:

@@ -33,7 +33,7 @@ _SYSTEM = {
 
 
 def _events(subject: Subject) -> list[Object]:
-    """Controllers report a node's events under its uid, the kubelet under its name."""
+    """Find a node's events: controllers report them under its uid, the kubelet under its name."""
     return [*events(subject), *events_about(subject, kind="Node", uid=subject.name)]
 
 
@@ -83,7 +83,7 @@ def _roles(labels: dict[str, str]) -> set[str]:
 
 
 def _taint(taint: Object) -> str:
-    """`key=value:NoSchedule`"""
+    """Format a taint as `key=value:NoSchedule`."""
     value = f"={taint['value']}" if taint.get("value") else ""
     return f"{taint['key']}{value}:{taint['effect']}"
 
@@ -146,7 +146,7 @@ def _usage(text: Text, pods: Sequence[Object], allocatable: dict[str, str]) -> N
 
 
 def _share(amounts: Amounts, name: str, room: Amounts) -> str:
-    """`100m (5%)`"""
+    """Format an amount with its percentage of the node: `100m (5%)`."""
     amount, whole = amounts.get(name, ZERO), room.get(name, ZERO)
     part = amount.milli / whole.milli if name == "cpu" and whole else amount.value / whole.value if whole else 0
     return f"{amount} ({int(part * 100)}%)"

@@ -19,7 +19,7 @@ _MIRROR: Final = "kubernetes.io/config.mirror"
 
 
 def _events(subject: Subject) -> list[Object]:
-    """The kubelet reports the events of a static pod under the id that the pod has in its own files."""
+    """Find a pod's events. For a mirror pod, the kubelet reports them under the uid of the static pod."""
     mirrored = (subject.meta.get("annotations") or {}).get(_MIRROR)
     return events_about(subject, uid=mirrored or subject.meta["uid"])
 

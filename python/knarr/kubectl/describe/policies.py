@@ -38,7 +38,7 @@ def namespace(subject: Subject, text: Text) -> None:
     for plural, write in (("resourcequotas", _quotas), ("limitranges", _ranges)):
         try:
             found = subject.search(plural, inside)
-        except NotFound:  # a server without them
+        except NotFound:  # the server does not serve this resource
             continue
         text.row()
         write(text, found)

@@ -16,9 +16,9 @@ Events = Callable[[Subject], list[Object]]
 class Description(NamedTuple):
     """How to describe a kind."""
 
-    write: Write  # everything but the events
-    versions: tuple[str, ...]  # those of the API that it can read, best first
-    events: Events | None  # finds them; None: kubectl shows none for this kind
+    write: Write  # writes everything but the events
+    versions: tuple[str, ...]  # the supported API versions, preferred first
+    events: Events | None  # finds the events; None if kubectl shows none for this kind
 
 
 #: By API group and kind.

@@ -37,7 +37,7 @@ def config_map(subject: Subject, text: Text) -> None:
 
 @describes("", "Secret", events=None)
 def secret(subject: Subject, text: Text) -> None:
-    """A ServiceAccount's token is shown, because users rely on this to read it."""
+    """Describe a Secret. Only a ServiceAccount token's value is shown, because users rely on reading it here."""
     kind = subject.item.get("type", "")
     _head(subject, text)
     text.field("Type", kind)

@@ -58,7 +58,7 @@ class Subject:
 
 
 def events(subject: Subject) -> list[Object]:
-    """What happened to the object."""
+    """Find the object's Events."""
     return events_about(subject, kind=subject.item["kind"], uid=subject.meta.get("uid", ""))
 
 

@@ -33,19 +33,19 @@ class Text:
             self.row("", value)
 
     def section(self, title: str) -> Text:
-        """`Title:`, and what belongs to it."""
+        """Write `Title:`, and return an indented Text for the section's body."""
         self.row(f"{title}:")
         return self.inside()
 
     def table(self, head: tuple[str, ...], rows: Iterable[Iterable[Any]]) -> None:
-        """Rows below underlined names."""
+        """Write a table with an underlined header."""
         self.row(*head)
         self.row(*("-" * len(name) for name in head))
         for row in rows:
             self.row(*row)
 
     def reset_alignment(self) -> None:
-        """The widths of the columns so far do not matter for the lines that follow."""
+        """Start a new block, whose columns are aligned independently of earlier lines."""
         self._blocks.append([])
 
     def __str__(self) -> str:

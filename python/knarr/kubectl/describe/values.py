@@ -17,7 +17,7 @@ _ANNOTATION_WIDTH: Final = 140
 
 
 def format_bool(value: bool | None) -> str:
-    """`True` or `False`."""
+    """Format as `True`, `False` or `<unset>`."""
     return "<unset>" if value is None else str(value)
 
 
@@ -42,18 +42,18 @@ def age(time: str | None) -> str:
 
 
 def pairs(labels: Mapping[str, str] | None) -> list[str]:
-    """`a=b` for each, sorted."""
+    """Format each label as `key=value`, sorted by key."""
     return [f"{key}={value}" for key, value in sorted((labels or {}).items())]
 
 
 def format_labels(labels: Mapping[str, str] | None) -> str:
-    """`a=b,c=d`"""
+    """Format labels as `a=b,c=d`, or `<none>`."""
     return ",".join(pairs(labels)) or "<none>"
 
 
 def annotation_lines(found: Mapping[str, str] | None) -> Iterator[str]:
-    """`a: b` for each. Long ones and those with several lines follow their name, shortened. What `kubectl apply`
-    remembers is left out."""
+    """Format each annotation as `key: value`. Long or multi-line values are shortened and go below the key. The
+    last-applied annotation is omitted."""
     for key, value in sorted((found or {}).items()):
         if key == _APPLIED:
             continue

@@ -206,7 +206,7 @@ def volumes(text: Text, found: Sequence[Object], step: int) -> None:
 
 
 def source(text: Text, volume: Object, *, persistent: bool = False) -> None:
-    """Where a volume's data is. persistent: of a PersistentVolume."""
+    """Describe a volume source. persistent: it belongs to a PersistentVolume."""
     for name, write in _SPECIAL.items():
         if name in volume:
             return write(text, volume[name])
@@ -227,7 +227,7 @@ def source(text: Text, volume: Object, *, persistent: bool = False) -> None:
 
 
 def _reference(secret: Object | None, persistent: bool) -> str:
-    """kubectl prints the Go value."""
+    """Format a Secret reference as a Go value, as kubectl does."""
     if secret is None:
         return "nil"
     if persistent:
@@ -235,7 +235,7 @@ def _reference(secret: Object | None, persistent: bool) -> str:
     return f"&LocalObjectReference{{Name:{secret.get('name', '')},}}"
 
 
-# ---- types that are more than their fields ----
+# ---- volume types with custom output ----
 
 
 def _empty_dir(text: Text, volume: Object) -> None:
@@ -316,7 +316,7 @@ _MODES: Final = {"ReadWriteOnce": "RWO", "ReadOnlyMany": "ROX", "ReadWriteMany":
 
 
 def modes(found: Sequence[str] | None) -> str:
-    """`RWO,ROX`"""
+    """Abbreviate access modes: `RWO,ROX`."""
     return ",".join(short for name, short in _MODES.items() if name in (found or ()))
 
 

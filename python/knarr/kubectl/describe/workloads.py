@@ -199,14 +199,14 @@ def job(subject: Subject, text: Text) -> None:
 
 
 def _optional_fields(text: Text, spec: Object, fields: dict[str, str]) -> None:
-    """Fields that are left out if they are not set."""
+    """Write those of the fields that are set."""
     for title, field in fields.items():
         if field in spec:
             text.field(title, spec[field])
 
 
 def _indexes(found: str) -> str:
-    """`1,3-5,7,...`, cut behind a comma."""
+    """Truncate a long list of indexes after a comma: `1,3-5,7,...`."""
     cut = found.find(",", _INDEXES_WIDTH)
     return f"{found[: cut + 1]}..." if cut >= 0 else found or "<none>"
 

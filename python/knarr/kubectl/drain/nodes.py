@@ -36,7 +36,7 @@ def nodes(session: Session, line: Line) -> list[Item]:
 
 
 def print_result(session: Session, item: Object, operation: str) -> None:
-    """`node/a cordoned`"""
+    """Print a line such as `node/a cordoned`."""
     name = f"{item['kind'].lower()}/{item['metadata']['name']}"
     session.say(f"{name} {operation}{_SUFFIXES[dry_run(session.flags)]}")
 

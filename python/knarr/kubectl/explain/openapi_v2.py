@@ -26,7 +26,7 @@ class V2Explainer:
         self._recursive = recursive
 
     def text(self, group: str, version: str, kind: str, path: Sequence[str]) -> str:
-        """Raises CommandError."""
+        """Explain the field at `path` of a kind. Raises CommandError."""
         wanted = {"group": group, "version": version, "kind": kind}
         definitions = self._definitions.values()
         schema = next((each for each in definitions if wanted in each.get("x-kubernetes-group-version-kind", ())), None)
@@ -82,7 +82,7 @@ class V2Explainer:
         return said + ("\nFIELDS:\n" + self._fields(chain[-1], _FIELD_INDENT, ()) if has_fields else "")
 
     def _fields(self, schema: Object, indent: int, known: tuple[int, ...]) -> str:
-        """List a schema's fields. known: the schemas that this one is in."""
+        """List a schema's fields. known: the enclosing schemas, to stop recursion."""
         said = ""
         properties = schema.get("properties") or {}
         for name in sorted(properties):

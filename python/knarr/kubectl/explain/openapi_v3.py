@@ -98,7 +98,7 @@ class Explainer:
         return f"{said}\n{_indent(about, len(indent) + 2)}\n\n"
 
     def _type(self, schema: Object) -> str:
-        """`string`, `[]Container`, `map[string]string`"""
+        """The type's name, such as `string`, `[]Container` or `map[string]string`."""
         if schema.get("items"):
             return f"[]{self._type(schema['items'])}"
         if isinstance(schema.get("additionalProperties"), dict):

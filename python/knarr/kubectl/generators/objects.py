@@ -1,8 +1,6 @@
-"""Creates objects that kubectl makes itself: `create deployment`, `run`, `expose` and their like.
-
-The fields of a draft are in the order of Kubernetes' types, and it has the empty fields that kubectl prints with
-`--dry-run=client -o yaml`, such as `status: {}`.
-"""
+"""Creates the objects that kubectl generates: `create deployment`, `run`, `expose` and similar commands. Their fields
+are in the order of Kubernetes' types, and include the empty fields that kubectl prints with `--dry-run=client -o yaml`,
+such as `status: {}`."""
 
 from __future__ import annotations
 
@@ -31,7 +29,7 @@ CREATE: Final = (
 
 
 def name_of(line: Line) -> str:
-    """The one word before a `--`. Raises UsageError."""
+    """The NAME argument, which must be the only word before any `--`. Raises UsageError."""
     words = line.before_dash
     if len(words) != 1:
         raise line.usage_error(f"exactly one NAME is required, got {len(words)}")
@@ -56,7 +54,7 @@ def draft(session: Session, resource: Resource, meta: Object, **fields: Any) -> 
 
 
 def create(session: Session, resource: Resource, item: Object, failure: str = "", done: str = "created") -> None:
-    """Send a draft, and print the result. failure: how the message begins if the server refuses it. Raises
+    """Create the object and print the result. failure: the prefix of the message if the server rejects it. Raises
     CommandError, or ApiError without `failure`."""
     show = draft_printer(session, done)
     show(send(session, resource, item, failure))
@@ -70,7 +68,7 @@ def draft_printer(session: Session, done: str) -> Printer:
 
 
 def send(session: Session, resource: Resource, item: Object, failure: str = "") -> Object:
-    """The object as the server has created it; the draft itself with --dry-run=client."""
+    """Create the object and return the server's version, or `item` itself with --dry-run=client."""
     flags = session.flags
     parameters = query(flags)
     record_cause(session, item)
@@ -114,7 +112,7 @@ def number_or_name(text: str) -> int | str:
 
 
 def pairs(text: str) -> dict[str, str]:
-    """`a=b,c=d`. Raises CommandError."""
+    """Parse labels such as `a=b,c=d`. Raises CommandError."""
     found = {}
     for part in text.split(","):
         key, equals, value = part.partition("=")

@@ -21,7 +21,7 @@ LITERALS: Final = Flag("from-literal", "A key and its value: KEY=VALUE.", ())
 VARIABLES: Final = Flag("from-env-file", "A file with lines KEY=VALUE, each a key.", (), commas=True)
 HASH: Final = Flag("append-hash", "Append a hash of the data to the name.", default=False)
 
-_HASH_LETTERS: Final = str.maketrans("013ae", "ghkmt")  # no vowels, so no words
+_HASH_LETTERS: Final = str.maketrans("013ae", "ghkmt")  # no vowels, to avoid forming words
 
 
 def check(flags: Flags) -> None:
@@ -87,7 +87,7 @@ def _check_exists(path: Path, name: str) -> None:
 
 
 def _variable(line: bytes, name: str, number: int) -> Entry | None:
-    """A line of a file, counted from 0. A key without a value gets that of this process's environment."""
+    """Parse line `number` (from 0) of an env file. A bare key takes its value from this process's environment."""
     try:
         text = line.decode()
     except UnicodeDecodeError:

@@ -44,7 +44,7 @@ class Token(NamedTuple):
 
 
 class Template:
-    """Raises TemplateError."""
+    """A parsed Go template. The constructor raises TemplateError."""
 
     def __init__(self, source: str, *, allow_missing: bool = True) -> None:
         self.source = source
@@ -54,7 +54,7 @@ class Template:
         self._templates = parser.templates
 
     def text(self, data: Any) -> str:
-        """Raises TemplateError."""
+        """Render the template. Raises TemplateError."""
         state = nodes.State(self._templates, self._allow_missing, [("$", data)])
         try:
             state.run(self._nodes, state.variables[0][1])
@@ -69,7 +69,7 @@ class Template:
 
 
 def _tokens(source: str) -> list[Token]:
-    """Raises TemplateError."""
+    """Split a template into tokens. Raises TemplateError."""
     found: list[Token] = []
     at, trim = 0, False
     while True:
@@ -226,7 +226,7 @@ class _Parser:
         return nodes.Pipe(commands, declared, assigns, start.at, self._source[start.at : end].strip())
 
     def _declarations(self, context: str) -> tuple[list[str], bool]:
-        """`$x :=`, `$x =`, `$index, $item :=`"""
+        """Parse `$x :=`, `$x =` or `$index, $item :=`. Returns the names, and whether it is an assignment."""
         start, names = self._at, list[str]()
         while self._peek().kind == "variable":
             names.append(self._next().text)
@@ -257,7 +257,7 @@ class _Parser:
         return nodes.Call(first, arguments, first.at if isinstance(first, nodes.Operand) else start.at, text)
 
     def _operand(self, context: str) -> nodes.Operand | str:
-        """A str is the name of a function."""
+        """Parse an operand. A function name is returned as a str."""
         token = self._next()
         root: nodes.Operand | None
         names: list[str] = []

@@ -25,7 +25,7 @@ def is_true(value: Any) -> bool:
 
 
 def _check_comparable(left: Any, right: Any) -> None:
-    """Unlike Go, this compares an integer with a float: earlier releases required `eq .spec.replicas 3.0`."""
+    """Reject mismatched types. Unlike Go, allow int with float: earlier releases required `eq .spec.replicas 3.0`."""
     if type(left) is not type(right) and {type(left), type(right)} != {int, float}:
         raise FunctionError("incompatible types for comparison")
 
@@ -150,7 +150,7 @@ def _exists(item: Any, *indexes: Any) -> bool:
 
 
 def _base64decode(text: Any) -> str:
-    """kubectl adds this function to Go's."""
+    """Decode base64. kubectl adds this function to Go's built-ins."""
     if not isinstance(text, str):
         raise FunctionError("invalid value; expected string")
     try:

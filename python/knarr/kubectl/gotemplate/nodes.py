@@ -24,7 +24,7 @@ class Continue(Exception):
 
 @dataclass(slots=True)
 class State:
-    """What a running template knows."""
+    """The execution state of a template."""
 
     templates: Mapping[str, Sequence[Node]]
     allow_missing: bool
@@ -85,7 +85,7 @@ class Constant(Operand):
 
 @dataclass(slots=True)
 class Fields(Operand):
-    """`.a.b`, `$x.a` or `(index .a 0).b`. root None: dot."""
+    """A field access: `.a.b`, `$x.a` or `(index .a 0).b`. Without a root, it starts at dot."""
 
     root: Operand | None
     names: Sequence[str]
@@ -160,12 +160,11 @@ class Call(Operand):
 
 @dataclass(slots=True)
 class Pipe(Operand):
-    """`$x := .a
-    printf "%s"`."""
+    """A pipeline, such as `$x := .a | printf "%s"`."""
 
     commands: Sequence[Call]
     declared: Sequence[str]  # the variables
-    assigns: bool  # they exist already
+    assigns: bool  # `=` instead of `:=`
     at: int
     text: str
 
@@ -268,7 +267,7 @@ class Jump(Node):
 
 @dataclass(slots=True)
 class Include(Node):
-    """`{{template "name" .}}`"""
+    """A call of a named template: `{{template "name" .}}`."""
 
     name: str
     pipe: Pipe | None

@@ -47,7 +47,7 @@ def _from_words(text: str) -> list[tuple[str, str]]:
 
 
 def _from_file(session: Session, name: str) -> list[tuple[str, str]]:
-    """Names in the first line, paths in the second."""
+    """Read a columns file: headers in the first line, paths in the second."""
     try:
         lines = session.read_file(name).decode().splitlines()
     except OSError as error:

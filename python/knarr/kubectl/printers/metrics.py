@@ -65,6 +65,6 @@ def order(sort_by: str, usage: Usage) -> int:
 
 
 def cells(usage: Usage, *, swap: bool) -> list[str]:
-    """`250m` cores, `128Mi` of memory, and perhaps `0Mi` of swap."""
+    """Format the usage as table cells: CPU (`250m`), memory (`128Mi`) and optionally swap."""
     sizes = ("memory", "swap") if swap else ("memory",)
     return [f"{usage['cpu'].milli}m", *(f"{usage[name].value // _MEBIBYTE}Mi" for name in sizes)]

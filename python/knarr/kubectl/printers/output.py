@@ -33,7 +33,7 @@ Printer = Callable[[Object], None]
 
 
 def dry_run(flags: Flags) -> str:
-    """none, client or server. Raises CommandError."""
+    """The dry-run mode: none, client or server. Raises CommandError."""
     text: str = flags.dry_run
     if text in ("none", "client", "server"):
         return text
@@ -46,7 +46,7 @@ def dry_run(flags: Flags) -> str:
 
 @cache
 def _deprecate(flag: str, instead: str) -> None:
-    """Warn once."""
+    """Warn about a deprecated flag, once per process."""
     print(f"Warning: {flag} is deprecated and can be replaced with {instead}.", file=sys.stderr)
 
 
@@ -126,7 +126,7 @@ def hide_managed_fields(item: Object, flags: Flags) -> Object:
 
 
 def name_of(item: Object) -> str:
-    """`pod/web`, `deployment.apps/web`"""
+    """The qualified name, such as `pod/web` or `deployment.apps/web`."""
     group = item.get("apiVersion", "").rpartition("/")[0]
     kind = item.get("kind", "").lower()
     return f"{kind}.{group}/{_name(item)}" if group else f"{kind}/{_name(item)}"

@@ -26,7 +26,7 @@ def pdqsorted(items: Iterable[T], less: Callable[[T, T], bool]) -> list[T]:
 
 
 class _Sorter(Generic[T]):
-    """Ranges exclude their end."""
+    """Sorts a list in place. All ranges are half-open."""
 
     def __init__(self, items: list[T], less: Callable[[T, T], bool]) -> None:
         self._items, self._less = items, less

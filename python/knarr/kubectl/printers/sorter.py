@@ -19,18 +19,18 @@ T = TypeVar("T")
 
 
 def sort_rows(table: Object, path: str) -> None:
-    """Each row must contain its whole object. Raises CommandError."""
+    """Sort a table's rows in place by a field. Each row must contain its whole object. Raises CommandError."""
     rows = table.get("rows") or []
     table["rows"] = _sorted(rows, [row["object"] for row in rows], path)
 
 
 def sort_objects(items: list[Object], path: str) -> None:
-    """Raises CommandError."""
+    """Sort objects in place by a field. Raises CommandError."""
     items[:] = _sorted(items, items, path)
 
 
 def _sorted(things: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
-    """Objects that lack the field come first."""
+    """Sort `things` by a field of the corresponding objects. Objects without the field come first."""
     if not things:
         return []
     try:
@@ -49,7 +49,7 @@ class _Key(NamedTuple):
     """A sort key."""
 
     value: Any
-    quantity: Quantity | None  # that of a text such as `500m`
+    quantity: Quantity | None  # set if the value parses as a quantity, such as `500m`
 
 
 def _key(value: Any) -> _Key:
@@ -60,7 +60,7 @@ def _key(value: Any) -> _Key:
 
 
 def _less(left: _Key | None, right: _Key | None) -> bool:
-    """None: the object lacks the field."""
+    """Compare two sort keys. None stands for a missing field and sorts first."""
     if left is None or right is None:
         return left is None
     if left.value is None or right.value is None:

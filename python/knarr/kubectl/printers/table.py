@@ -78,7 +78,7 @@ class Rows:
 
 
 def _cell(value: Any) -> str:
-    """The first line of a text."""
+    """Format a cell. Multi-line text is cut after its first line."""
     if not isinstance(value, str):
         return "" if value is None else format_value(value)
     first, *more = value.replace("\f", "\n").replace("\r", "\n").split("\n", 1)

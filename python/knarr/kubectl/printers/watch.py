@@ -83,7 +83,7 @@ def _tables(session: Session, target: Place) -> Show:
 
 
 def _events(session: Session, printer: Callable[[Object], None]) -> Show:
-    """An event in JSON takes one line; other formats print it like an object."""
+    """Build the printer for watch events: one line each in JSON, and like an object in other formats."""
     output = session.flags.output
 
     def show(item: Object, event: str) -> None:

@@ -36,7 +36,7 @@ _CHUNK_BYTES: Final = 1 << 16
 
 @dataclass(frozen=True, slots=True)
 class Filter:
-    """Regular expressions. A request is accepted if its path and host match one of theirs, and it is not rejected."""
+    """A request filter. The path and host must each match an accept pattern, and no reject pattern may match."""
 
     accept_paths: Patterns
     accept_hosts: Patterns
@@ -134,7 +134,7 @@ class Server:
             writer.write(answer.with_headers([("Connection", "Upgrade" if switched else "close")]))
 
             async def follow_client() -> None:
-                """After an upgrade, it may send anything. Otherwise only its end matters: nobody reads a watch then."""
+                """Forward the client's data after an upgrade. Otherwise only wait for EOF, to end abandoned watches."""
                 await sending
                 await _copy(reader, to_server if switched else None)
 
@@ -148,7 +148,7 @@ class Server:
 
 
 async def _send_body(head: Head, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Exactly the body: what follows it would be a second request, which the filter has not seen."""
+    """Forward exactly the request body. Any further bytes would be a second request that bypasses the filter."""
     with suppress(OSError, ValueError, asyncio.IncompleteReadError):  # the server answers, or closes the connection
         if "chunked" not in head.get("transfer-encoding").lower():
             return await _copy(reader, writer, int(head.get("content-length") or 0))
@@ -165,7 +165,7 @@ async def _send_body(head: Head, reader: asyncio.StreamReader, writer: asyncio.S
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter | None, size: int | None = None) -> None:
-    """Copy `size` bytes, or everything up to the end. writer None: to nowhere."""
+    """Copy `size` bytes, or until EOF. Without a writer, the data is discarded."""
     with suppress(OSError):
         while size is None or size > 0:
             data = await reader.read(_CHUNK_BYTES if size is None else min(size, _CHUNK_BYTES))
@@ -188,7 +188,7 @@ def _respond(
     *,
     send_body: bool = True,
 ) -> None:
-    """Send a response. body None: what the status means."""
+    """Send a response. The body defaults to the status text."""
     if body is None:
         text = "404 page not found" if status is HTTPStatus.NOT_FOUND else status.phrase
         body, headers = f"{text}\n".encode(), [*headers, ("Content-Type", "text/plain; charset=utf-8")]

@@ -36,7 +36,7 @@ TTY: Final = Flag("tty", "Use a terminal: keys such as Ctrl-C go to the containe
 QUIET: Final = Flag("quiet", "Only print what the container prints.", default=False, short="q")
 
 _READ_BYTES: Final = 32 << 10
-_END: Final = 0  # in the pipe of `_Input`; other bytes are numbers of signals, which begin at 1
+_END: Final = 0  # the stop byte in `_StdinForwarder`'s pipe; other bytes are signal numbers, which start at 1
 _STOP_SECONDS: Final = 1.0
 
 
@@ -147,7 +147,7 @@ def show(remote: Remote) -> None:
 
 
 def check(session: Session, remote: Remote) -> None:
-    """Raises Exit if a command that has ended has failed."""
+    """Raise Exit if the remote command exited with a non-zero code."""
     if remote.exit_code:
         session.warn(f"command terminated with exit code {remote.exit_code}")
         raise Exit(remote.exit_code)

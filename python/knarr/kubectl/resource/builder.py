@@ -84,7 +84,7 @@ def places(session: Session, line: Line, *, lists: bool = False) -> list[Place]:
 
 
 def _split(session: Session, words: list[str]) -> tuple[list[tuple[str, str]], list[str], list[str]]:
-    """Pairs of kind and name, or kinds and names."""
+    """Split the arguments into (kind, name) pairs, or into separate lists of kinds and names."""
     kinds = list(dict.fromkeys(words[0].split(","))) if words else []
     if len(words) > 1 and len(kinds) > 1:
         words = [f"{kind}/{name}" for kind in kinds for name in words[1:]]
@@ -180,7 +180,7 @@ def matches(selector: str, item: Object) -> bool:
 
 
 def _kubectl_message(error: YamlError) -> str:
-    """kubectl's parser has other messages for the most common mistakes."""
+    """Reword the most common YAML errors to match kubectl's parser."""
     said = str(error)
     for bracket, end in ("[]", "{}"):
         said = said.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
@@ -195,7 +195,7 @@ def _collect_or_raise(error: CommandError, errors: list[Exception] | None) -> No
 
 
 def _check(document: Object, source: str) -> None:
-    """The server checks everything else."""
+    """Check that the document has apiVersion and kind. The server validates everything else."""
     if isinstance(document, dict):
         wrong = [f"{name} not set" for name in ("apiVersion", "kind") if document.get(name) is None]
     else:
@@ -258,7 +258,7 @@ def _resolve_item(session: Session, item: Object, source: str, *, local: bool) -
 
 
 def _check_types(item: Any, source: str) -> None:
-    """The fields that kubectl reads itself. Labels such as `a: yes` and `b: 1` are not strings in YAML."""
+    """Check the types of the fields that kubectl reads. In YAML, labels like `a: yes` and `b: 1` are not strings."""
     if not isinstance(item, dict):
         raise CommandError(f'unable to decode "{source}": the document is not an object')
 
@@ -344,7 +344,7 @@ def get(
                 session.get(NAMESPACES.path(name=place.namespace))
             except NotFound:
                 raise
-            except ApiError:  # a user may not be allowed to read it
+            except ApiError:  # the user may not be allowed to read the Namespace
                 pass
         raise
     return item

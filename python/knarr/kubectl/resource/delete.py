@@ -42,7 +42,7 @@ class DeleteOptions:
     """How to delete."""
 
     propagation: str = "Background"
-    grace: int = -1  # seconds; negative: as the object says
+    grace: int = -1  # seconds; negative: the object's default
     dry: str = "none"  # none, client or server
     short: bool = False  # print only names
 
@@ -105,7 +105,7 @@ def delete(
 
 def remove(session: Session, place: Place, how: DeleteOptions) -> str:
     """Delete one object. Returns its uid, or "". Raises ApiError, CommandError."""
-    if not place.name:  # this path would be that of all objects
+    if not place.name:  # without a name, the path would address the whole collection
         raise CommandError("resource name may not be empty")
     answer = session.ask("DELETE", place.path(), body=how.body())
     uid: str = ((answer.get("details") if answer.get("kind") == "Status" else answer.get("metadata")) or {}).get(

@@ -38,7 +38,7 @@ _SHELL_CHARACTERS: Final = "\"'\\"
 class _Results:
     """The result of one attempt."""
 
-    reasons: list[str] = field(default_factory=list)  # comments to show in the next one
+    reasons: list[str] = field(default_factory=list)  # errors to show as comments when the editor reopens
     retryable: bool = False
     missing: bool = False
 
@@ -93,7 +93,7 @@ def without_managed_fields(item: Object) -> Object:
 
 
 def _parse_edits(text: str, place: Place, results: _Results, session: Session) -> list[Object]:
-    """The edited objects. A mistake is a reason to edit again."""
+    """Parse the edited objects. Errors are added to `results`, which reopens the editor."""
     documents, wrong = [], ["invalid object to validate"]
     try:
         documents = yaml_load_all(text)

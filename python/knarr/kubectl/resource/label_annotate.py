@@ -47,7 +47,7 @@ class Changes(NamedTuple):
 
 
 def without_version(item: Object) -> Object:
-    """The object without its version, so that a patch from it to a versioned one always has the version."""
+    """Remove resourceVersion, so that a patch computed against this object always includes the new version."""
     return item | {"metadata": {name: value for name, value in item["metadata"].items() if name != "resourceVersion"}}
 
 

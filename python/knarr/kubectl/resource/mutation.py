@@ -103,7 +103,7 @@ def without_last_applied(item: Object) -> Object:
 
 
 def with_configuration(item: Object) -> Object:
-    """The object with the annotation for `apply`."""
+    """The object with its own configuration stored in the last-applied annotation."""
     item = without_last_applied(item)
     meta = item["metadata"]
     annotations = meta["annotations"] | {LAST_APPLIED: compact_json(item) + "\n"}
@@ -111,11 +111,11 @@ def with_configuration(item: Object) -> Object:
 
 
 def last_applied(item: Object) -> str:
-    """The annotation, or "" if there is none."""
+    """The last-applied annotation, or "" if there is none."""
     text: str = ((item.get("metadata") or {}).get("annotations") or {}).get(LAST_APPLIED) or ""
     return text
 
 
 def with_saved_config(item: Object, flags: Flags) -> Object:
-    """The object as it is sent: with a new annotation if the user wants one, or if the object already has one."""
+    """Refresh the last-applied annotation if --save-config is set or the object already has it."""
     return with_configuration(item) if flags.save_config or last_applied(item) else item

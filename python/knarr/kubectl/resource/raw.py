@@ -13,7 +13,7 @@ RAW: Final = Flag("raw", "Send the request to this path, with the file of -f as 
 
 
 def send(session: Session, method: str) -> None:
-    """Raises CommandError."""
+    """Send the --raw request and print the response. Raises CommandError."""
     flags = session.flags
     if len(flags.filename) > 1 or (method != "DELETE" and not flags.filename):
         raise CommandError("--raw can only use a single local file or stdin")

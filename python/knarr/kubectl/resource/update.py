@@ -144,7 +144,7 @@ def _error_message(name: str, error: CommandError) -> str:
 
 
 def pod_spec(item: Object) -> Object:
-    """The spec of the pods that an object makes, or that it is. Raises CommandError."""
+    """The spec of a pod, or of a workload's pod template. Raises CommandError."""
     path = _POD_SPECS.get(item["kind"])
     if path is None:
         version = item["apiVersion"].rpartition("/")[2]

@@ -11,7 +11,7 @@ from knarr.kubectl.session import Object, Place, Session
 
 
 def states(session: Session, place: Place, seconds: float = 0.0) -> Iterator[Object | None]:
-    """The object as it is, and after each change; None when it is gone. Ends when the time is over; 0: never."""
+    """Yield the object now and after each change, or None when it is gone. Ends after `seconds` (0: never)."""
     return each(watch.states(session.http, place.served.resource, place.namespace, place.name, seconds or math.inf))
 
 

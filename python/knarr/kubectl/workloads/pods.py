@@ -30,7 +30,7 @@ def container_to_use(pod: Object, name: str, tell: Callable[[str], None] | None)
 
 
 def lookup(session: Session, word: str) -> Item:
-    """The object that a word names: `web` is a pod, `deployment/web` is not. Raises CommandError, ApiError."""
+    """Fetch the object named by `TYPE/NAME`. A bare name means a pod. Raises CommandError, ApiError."""
     place = places(session, Line(Flags(()), [word if "/" in word else f"pods/{word}"]))[0]
     return Item(place, get(session, place))
 

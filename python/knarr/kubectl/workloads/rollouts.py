@@ -43,8 +43,8 @@ def check_kind(place: Place, what: str, long: str) -> None:
 
 
 def status(item: Object, revision: int = 0) -> tuple[str, bool]:
-    """A sentence, and whether the rollout is complete. Raises CommandError if it has failed, or for another revision
-    than the wanted one (0: any)."""
+    """The rollout's status message, and whether it is complete. Raises CommandError if it has failed, or is not at
+    `revision` (0: any)."""
     match item["kind"]:
         case "Deployment":
             return _deployment(item, revision)
@@ -171,7 +171,7 @@ def describe_template(template: Object) -> str:
 
     lines: list[list[str]] = [[]]
     describe(Text(lines), template)
-    # a further value of a field begins with the tab, however far the field is indented
+    # Continuation lines of a field start with the tab, without the field's indentation.
     return "".join((line.lstrip(" ") if line.lstrip(" ").startswith("\t") else line) + "\n" for line in lines[0])
 
 

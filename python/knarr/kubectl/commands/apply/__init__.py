@@ -154,7 +154,7 @@ def _client_side(session: Session, item: Item, params: Mapping[str, str]) -> tup
     place, dry = item.place, dry_run(session.flags)
     wanted = with_configuration(item.object)
     try:
-        if not place.name:  # this path would be that of all objects
+        if not place.name:  # without a name, the path would address the whole collection
             raise CommandError("resource name may not be empty")
         live = session.get(place.path())
     except NotFound:
@@ -207,7 +207,7 @@ def _recreate(session: Session, item: Item, live: Object, wanted: Object, params
 
 
 def _without_nulls(value: Any) -> Any:
-    """A null in a file means that there is no such field. A patch would delete it."""
+    """Drop null fields: in a manifest they mean "absent", but in a patch they would delete the field."""
     if isinstance(value, dict):
         return {name: _without_nulls(each) for name, each in value.items() if each is not None}
     return [_without_nulls(each) for each in value] if isinstance(value, list) else value

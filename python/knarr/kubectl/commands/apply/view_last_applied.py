@@ -17,7 +17,7 @@ def _view(session: Session, line: Line) -> None:
     def collect(item: Item) -> None:
         if text := last_applied(item.object):
             found.append(text)
-        elif line.flags.filename:  # for other objects, kubectl does not mention it
+        elif line.flags.filename:  # kubectl reports a missing annotation only for objects from files
             raise CommandError(f"no last-applied-configuration annotation found on resource: {item.place.name}")
 
     for_each(session, line, collect)

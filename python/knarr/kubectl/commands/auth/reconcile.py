@@ -73,7 +73,7 @@ def _write(session: Session, place: Place, change: Change, existing: Object | No
     if change.operation == "update":
         updated: Object = session.ask("PUT", place.path(), body=change.object)
         return updated
-    if existing is not None:  # a binding cannot get another role
+    if existing is not None:  # roleRef is immutable, so recreate the binding
         options = {"preconditions": {"uid": existing["metadata"]["uid"]}}
         session.ask("DELETE", place.path(), body=options)
     elif place.namespace:

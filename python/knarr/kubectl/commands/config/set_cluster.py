@@ -33,7 +33,7 @@ def _set_cluster(session: Session, line: Line) -> None:
 
 
 def _changes(flags: Flags) -> Object:
-    """A new --server clears tls-server-name, and skipping verification clears the CA."""
+    """The changed fields. A new --server clears tls-server-name, and skipping verification clears the CA."""
     changes: Object = {"server": flags.server, "tls-server-name": ""} if flags.is_given("server") else {}
     changes |= {
         field: getattr(flags, field.replace("-", "_"))

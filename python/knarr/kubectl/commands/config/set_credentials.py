@@ -63,7 +63,7 @@ def _certificates(flags: Flags) -> Object:
 
 
 def _login(flags: Flags) -> Object:
-    """A token replaces a password, and the other way round."""
+    """The changed login fields. Setting a token clears the password, and vice versa."""
     changes: Object = {name: getattr(flags, name) for name in ("token", "username", "password") if flags.is_given(name)}
     if flags.token:
         changes |= {"username": "", "password": ""}
@@ -73,7 +73,7 @@ def _login(flags: Flags) -> Object:
 
 
 def _auth_provider(user: Object, flags: Flags) -> Object:
-    """A new name discards the old configuration."""
+    """Apply the --auth-provider flags. A new provider name discards the old configuration."""
     provider: Object = user.get("auth-provider") or {}
     if flags.is_given("auth-provider") and provider.get("name") != flags.auth_provider:
         provider = {"name": flags.auth_provider}
@@ -84,7 +84,7 @@ def _auth_provider(user: Object, flags: Flags) -> Object:
 
 
 def _exec(user: Object, flags: Flags) -> Object:
-    """The credential plugin. Its other flags change nothing if there is none."""
+    """Apply the --exec-* flags. They have no effect without an existing plugin or --exec-command."""
     plugin: Object = dict(user.get("exec") or {})
     if flags.is_given("exec-command"):
         plugin |= {"command": flags.exec_command, "args": None}

@@ -12,7 +12,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.generators.objects import CREATE, container, create, draft, metadata, name_of, template
 from knarr.kubectl.session import Session
 
-_LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"  # of generated names: no vowels, so no words
+_LETTERS: Final = "bcdfghjklmnpqrstvwxz2456789"  # for random suffixes; no vowels, to avoid forming words
 
 
 def _deployment(session: Session, line: Line) -> None:

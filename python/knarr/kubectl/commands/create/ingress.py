@@ -85,7 +85,7 @@ def rules(given: tuple[str, ...]) -> list[Object]:
 
 
 def _backend(text: str) -> Object:
-    """`web:80` or `web:http`"""
+    """Parse a backend such as `web:80` or `web:http`."""
     service, port = text.split(":")[:2]
     number = number_or_name(port)
     return {"service": {"name": service, "port": {"number" if isinstance(number, int) else "name": number}}}

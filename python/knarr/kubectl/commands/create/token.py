@@ -36,7 +36,7 @@ def _token(session: Session, line: Line) -> None:
         raise CommandError("failed to create token: no token in server response")
     if flags.output or flags.template:
         printer(session, "created")(answer)
-    else:  # a script gets the token alone
+    else:  # no trailing newline when a script reads the token
         session.say(token, end="\n" if sys.stdout.isatty() else "")
 
 

@@ -21,8 +21,8 @@ FLAGS = (*PRINT, *FILES, SELECTOR, field_manager("kubectl-rollout"))
 
 
 def patch_workloads(session: Session, line: Line, change: Change, done: str) -> None:
-    """For pause, resume and restart. change: changes an object, or raises CommandError. Raises the errors of all
-    objects."""
+    """Patch each workload, for pause, resume and restart. change: mutates an object, or raises CommandError. Raises the
+    errors of all objects."""
     check(line)
     show = draft_printer(session, done)
     items, errors = fetch_all(session, line, lists=True)

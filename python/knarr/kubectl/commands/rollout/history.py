@@ -40,7 +40,7 @@ def _text(found: list[Revision], *, detailed: bool) -> str:
         return "No rollout history found."
     if detailed:
         template, cause = found[0].template, found[0].cause
-        if "revision" not in found[0].source and cause:  # a ReplicaSet's
+        if "revision" not in found[0].source and cause:  # the revision is a ReplicaSet
             meta = template.get("metadata") or {}
             template |= {"metadata": meta | {"annotations": (meta.get("annotations") or {}) | {CAUSE: cause}}}
         return describe_template(template)

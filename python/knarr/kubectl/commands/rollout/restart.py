@@ -16,7 +16,7 @@ def _restart(session: Session, line: Line) -> None:
 
 
 def _change(item: Object) -> None:
-    """Changing an annotation of the template triggers a rollout."""
+    """Set the template's restartedAt annotation, which triggers a rollout."""
     if item["kind"] not in ("Deployment", "DaemonSet", "StatefulSet"):
         raise CommandError("restarting is not supported")
     if item["spec"].get("paused"):

@@ -55,7 +55,7 @@ def _env(session: Session, line: Line) -> None:
 
 
 def _split(words: list[str]) -> tuple[list[str], list[str]]:
-    """The words that name objects, and those about variables."""
+    """Split the arguments into object names and variable changes."""
     about = [bool(re.fullmatch(r"(?s).+=.*", word)) or word.endswith("-") for word in words]
     first = about.index(True) if True in about else len(words)
     if not all(about[first:]):
@@ -123,7 +123,7 @@ def _check_overwrites(env: list[Object], wanted: list[Object]) -> None:
 
 
 def update_variables(env: list[Object], wanted: list[Object], removed: list[str]) -> list[Object]:
-    """Changed variables keep their places, and new ones follow. If one is given twice, the first counts."""
+    """Update variables in place and append new ones. For a duplicate name, the first value wins."""
     new = {each["name"]: each for each in reversed(wanted) if each["name"] not in removed}
     kept = {each["name"]: new.get(each["name"], each) for each in env if each["name"] not in removed}
     return [*kept.values(), *(new[name] for name in reversed(new) if name not in kept)]

@@ -55,7 +55,7 @@ def _node_resources(node: Object, field: str) -> Usage:
 
 
 def _usage_cells(usage: Usage, room: Usage, *, swap: bool) -> list[str]:
-    """`250m`, `6%`, `128Mi`, `1%`. room: empty for a node that has just gone."""
+    """Format cells such as `250m`, `6%`, `128Mi`, `1%`. room: the node's resources; empty if it was just deleted."""
     shares = []
     for name, cell in zip(usage, cells(usage, swap=swap), strict=False):
         if name in room:

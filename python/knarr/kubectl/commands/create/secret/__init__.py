@@ -15,7 +15,7 @@ from knarr.values import config_key
 
 
 def create_secret(session: Session, name: str, type_: str, entries: Iterable[Entry]) -> None:
-    """Raises CommandError for keys that are invalid or occur twice."""
+    """Create a Secret. Raises CommandError for invalid or duplicate keys."""
     data: dict[str, str] = {}
     for key, value in entries:
         if wrong := config_key(key):

@@ -30,7 +30,7 @@ def _read(name: str) -> bytes:
 
 
 def _check_pair(certificate: bytes, key: bytes, certificate_file: str, key_file: str) -> None:
-    """A server with a key that does not fit its certificate would not start. Raises CommandError."""
+    """Check that the key matches the certificate, or a server could not start with them. Raises CommandError."""
     import ssl
 
     for data, what in ((certificate, "certificate"), (key, "key")):

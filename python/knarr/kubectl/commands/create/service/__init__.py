@@ -19,7 +19,7 @@ TCP: Final = Flag("tcp", "A port, and the port of the pods: 80:8080.", (), comma
 def create_service(
     session: Session, line: Line, type_: str, *, cluster_ip: str = "", node_port: int = 0, external_name: str = ""
 ) -> None:
-    """Its pods are those with the label `app=NAME`. Raises CommandError."""
+    """Create a Service that selects the pods labelled `app=NAME`. Raises CommandError."""
     name = name_of(line)
     if not line.flags.tcp and cluster_ip != "None" and type_ != "ExternalName":
         raise CommandError("at least one tcp port specifier must be provided")
