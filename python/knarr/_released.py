@@ -1,6 +1,6 @@
-"""Decorators that keep a call working in the form that an earlier release offered (docs/compatibility.md).
+"""Decorators that keep the signatures of earlier releases working (docs/compatibility.md).
 
-Each records that form in `EARLIER`, where the listing of the public interface finds it.
+Each decorator records the old signature in `EARLIER`, which the listing of the public interface reads.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 
-#: a class or function to its earlier form: a function, or the position and names from which the order differed
+#: Maps a function to its old implementation, and a class to the position and names of its reordered arguments.
 EARLIER: dict[object, Callable[..., Any] | tuple[int, tuple[str, ...]]] = {}
 
 
 def earlier_order(position: int, *names: str, when: Callable[[Any], bool]) -> Callable[[type[T]], type[T]]:
-    """For a class whose positional arguments from `position` on used to be `names`. when: recognizes the earlier order
-    by the value at that position."""
+    """Let a class accept its old argument order, in which the positional arguments from `position` on were `names`.
+    `when` detects the old order from the value at `position`."""
 
     def decorate(cls: type[T]) -> type[T]:
         construct = cls.__init__
@@ -40,7 +40,7 @@ def earlier_order(position: int, *names: str, when: Callable[[Any], bool]) -> Ca
 
 
 def earlier_form(earlier: Callable[..., R]) -> Callable[[Callable[P, R]], Callable[P, R]]:
-    """For a function whose arguments have changed: a call that fits only `earlier` goes there."""
+    """Let a function accept its old signature: calls that match only `earlier` are forwarded to `earlier`."""
 
     def decorate(current: Callable[P, R]) -> Callable[P, R]:
         @functools.wraps(current)

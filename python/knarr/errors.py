@@ -1,8 +1,8 @@
 """Every error response of the API: code, reason, message and details, with Kubernetes' texts.
 
-There is one class per Status reason. Python code for cold requests raises them; the core has the same texts in
-`status.rs` for hot requests. `status()` of a StatusError is the body of the response. The texts are those of
-`k8s.io/apimachinery/pkg/api/errors` 1.34. `OpenError` is different: it means that a server cannot start.
+There is one class per Status reason. Python routes raise them; the Rust core has the same messages in `status.rs`.
+`StatusError.status()` is the response body. The messages are those of `k8s.io/apimachinery/pkg/api/errors` 1.34.
+`OpenError` is different: it means that a server cannot start.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ __all__ = ["REASONS", "OpenError", "StatusError", "cause"]
 
 
 def cause(reason: str, field: str, message: str) -> Object:
-    """One cause. field: the path in JSON notation, `spec.containers[0].name`; empty parts are omitted."""
+    """Build a StatusCause without its empty parts. `field` is a path such as `spec.containers[0].name`."""
     return {k: v for k, v in (("reason", reason), ("message", message), ("field", field)) if v}
 
 
@@ -69,7 +69,7 @@ class StatusError(Exception):
         return list(self.details.get("causes") or ())
 
     def status(self) -> Object:
-        """The Status object, with its fields in the order of the type."""
+        """Return the Status object, with its fields in the order of metav1.Status."""
         out: Object = {
             "kind": "Status",
             "apiVersion": "v1",
@@ -139,8 +139,7 @@ class StatusError(Exception):
 
     @staticmethod
     def invalid(group: str, kind: str, name: str, causes: Sequence[Object]) -> Invalid:
-        """A validation error. causes: those that belong to a field, from `cause`; the message joins them like
-        Kubernetes' aggregate."""
+        """Build a validation error from field errors (see `cause`), joined like Kubernetes' aggregate errors."""
         texts = list(
             dict.fromkeys(f"{c['field']}: {c['message']}" if c.get("field") else str(c["message"]) for c in causes)
         )
@@ -171,7 +170,7 @@ class StatusError(Exception):
         content_type: str,
         accepted: Sequence[str] = ("application/json", "application/yaml", "application/vnd.kubernetes.protobuf"),
     ) -> UnsupportedMediaType:
-        """content_type is not repeated in the message, as in Kubernetes."""
+        """Build a 415 error. As in Kubernetes, the message does not include `content_type`."""
         del content_type
         text = "the body of the request was in an unknown format - accepted media types include: "
         return UnsupportedMediaType(text + ", ".join(accepted))
@@ -206,7 +205,7 @@ class StatusError(Exception):
 
     @staticmethod
     def patch_refused() -> Invalid:
-        """A patch that does not fit the object. As in Kubernetes, the message gives no details."""
+        """Build the error for a patch that cannot be applied. As in Kubernetes, the message gives no details."""
         return Invalid("the server rejected our request due to an error in our request", {})
 
 
@@ -263,7 +262,7 @@ class Conflict(StatusError):
 
 
 class Gone(StatusError):
-    """It no longer exists."""
+    """The requested resource no longer exists."""
 
     code, reason = 410, "Gone"
 
@@ -293,7 +292,7 @@ class Invalid(StatusError):
 
 
 class TooManyRequests(StatusError):
-    """Flow control or a disruption budget refuses it; the client may retry later."""
+    """Flow control or a disruption budget rejected the request; the client may retry later."""
 
     code, reason = 429, "TooManyRequests"
 
@@ -305,7 +304,7 @@ class InternalError(StatusError):
 
 
 class ServerTimeout(StatusError):
-    """The server could not do it in time, and has not done it."""
+    """The server could not handle the request in time, and changed nothing."""
 
     code, reason = 500, "ServerTimeout"
 

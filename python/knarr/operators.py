@@ -49,8 +49,8 @@ __all__ = [
 
 
 def run(*controllers: Controller, kubeconfig: str | os.PathLike[str] | None = None, lease: str = "") -> None:
-    """Run until SIGTERM. kubeconfig None: like kubectl, and in a pod its ServiceAccount. lease: of all processes with
-    this name only one works; another takes over when it ends. Raises ConfigError, LostLease."""
+    """Run controllers until SIGTERM. Without `kubeconfig`, connect like kubectl, or with the pod's ServiceAccount.
+    `lease` enables leader election among processes with the same lease name. Raises ConfigError, LostLease."""
     from knarr.controllers.runtime import RunConfig
     from knarr.controllers.runtime import run as start
 

@@ -27,8 +27,8 @@ _TOLERATED_ON_HOST_NETWORK: Final = ("node.kubernetes.io/network-unavailable", "
 
 
 def daemon_spec(template: Mapping[str, Any], node: str = "") -> dict[str, Any]:
-    """The spec of a DaemonSet's pod: the template's, with the tolerations that all such pods have. node: the one that
-    it requires."""
+    """Return the pod spec for a DaemonSet's template, with the standard daemon tolerations added. If `node` is given,
+    node affinity pins the pod to that node."""
     spec: dict[str, Any] = template.get("spec") or {}
     tolerations = list(spec.get("tolerations") or ())
     for key, effect in (*_TOLERATED, *((_TOLERATED_ON_HOST_NETWORK,) if spec.get("hostNetwork") else ())):
@@ -36,7 +36,7 @@ def daemon_spec(template: Mapping[str, Any], node: str = "") -> dict[str, Any]:
         place = next((at for at, one in enumerate(tolerations) if one.items() >= ours.items()), None)
         if place is None:
             tolerations.append(ours)
-        else:  # without a time limit
+        else:  # replace the toleration to drop its tolerationSeconds
             tolerations[place] = ours
     spec = spec | {"tolerations": tolerations}
     if node:

@@ -58,7 +58,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """The change of a key in a revision. value None: it was deleted."""
+    """A change to one key at a revision. `value` is None if the key was deleted."""
 
     revision: int
     key: str
@@ -111,15 +111,15 @@ class Member:
         return (rows[0][1], rows[0][2]) if rows else None
 
     def read_all(self, prefix: str = "") -> tuple[dict[str, tuple[bytes, int]], int]:
-        """All keys that begin with `prefix`, each in the form of `read`, and the revision to `watch` from. Raises
-        NoLeader."""
+        """Return {key: (value, revision)} for all keys that begin with `prefix`, and the revision to `watch` from.
+        Raises NoLeader."""
         with translate_errors():
             rows, revision = self.records.read(*prefix_range(prefix))
         return {key.decode(): (value, at) for key, value, at in rows}, revision
 
     def watch(self, prefix: str = "", since: int | None = None, seconds: float = WATCH_SECONDS) -> Iterator[Change]:
-        """Every change of keys that begin with `prefix` after revision `since` (None: from now on), once and in order,
-        until there was none for `seconds`. You can continue at another member with the last revision. Raises TooOld."""
+        """Yield each change under `prefix` after revision `since` (default: now), once and in order. Stops after
+        `seconds` without a change. Any member can resume from the last revision. Raises TooOld."""
         return self._changes(prefix, self.store.revision() if since is None else since, seconds)
 
     def _changes(self, prefix: str, after: int, seconds: float) -> Iterator[Change]:
@@ -134,7 +134,7 @@ class Member:
                 yield Change(revision, key.decode(), value)
 
     def members(self) -> list[dict[str, Any]]:
-        """The group: id, name, address, voter, leads, heard (recently), lag (in entries; only the leader knows it)."""
+        """List the members: id, name, address, voter, leads, heard (recently), lag (in entries, on the leader only)."""
         return self.store.members()[1]
 
     def leads(self) -> bool:
@@ -142,8 +142,8 @@ class Member:
         return bool(self.store.standing()["leads"])
 
     def invite(self, name: str, address: str) -> bytes:
-        """Add a member, and return the invitation with which it opens its directory. It votes once it has caught up.
-        Raises ValueError if the name is taken, NoLeader."""
+        """Add a member, and return the invitation to pass to its `Member.open`. The new member votes once it has caught
+        up. Raises NoLeader, or ValueError if the name is taken."""
         try:
             return self.store.add_member(name, _numeric_address(address))
         except RuntimeError as cause:
@@ -184,7 +184,7 @@ def restore(path: Path, saved: Path, name: str, address: str) -> None:
 
 
 def _numeric_address(address: str) -> str:
-    """Members know each other by IP address. `localhost` is the one name that never changes its meaning."""
+    """Replace `localhost` with 127.0.0.1. Members need IP addresses, and other names could change their meaning."""
     host, _, port = address.rpartition(":")
     return f"127.0.0.1:{port}" if host == "localhost" else address
 

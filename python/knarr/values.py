@@ -15,7 +15,7 @@ from knarr._core import selector_matches as selector_matches
 from knarr._core import selector_requirements as selector_requirements
 from knarr._core import unquoted as unquoted
 
-# Each returns what is wrong with a value.
+# Validators that return the error messages for a value.
 config_key = partial(format_errors, "configMapKey")
 variable = partial(format_errors, "envVarName")
 subdomain = partial(format_errors, "dns1123Subdomain")
@@ -38,7 +38,7 @@ def selector_text(selector: Mapping[str, Any] | None) -> str:
 
 
 def merged(base: Any, overrides: Any) -> Any:
-    """Mappings are merged; everything else is replaced. Unlike in a merge patch, None stays a value."""
+    """Merge mappings recursively; other values are replaced. Unlike in a merge patch, None does not delete."""
     if isinstance(base, Mapping) and isinstance(overrides, Mapping):
         return {**base, **{key: merged(base.get(key), value) for key, value in overrides.items()}}
     return overrides

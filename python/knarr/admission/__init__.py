@@ -27,7 +27,7 @@ def optional_plugins() -> tuple[Plugin, ...]:
 
 
 def configured_plugins(settings: Mapping[str, Mapping[str, Any]]) -> tuple[Plugin, ...]:
-    """The plugins with further settings, by name. An optional plugin runs if it is named."""
+    """Return the enabled plugins with `settings` (by plugin name) applied. Naming an optional plugin enables it."""
     return tuple(
         dataclasses.replace(plugin, settings={**plugin.settings, **settings.get(plugin.name, {})})
         for plugin in _load_plugins()

@@ -1,4 +1,4 @@
-"""DefaultIngressClass: an Ingress without a class gets the default one, if there is one."""
+"""DefaultIngressClass: assigns the default IngressClass, if any, to an Ingress without a class."""
 
 from knarr.declare import Plugin
 

@@ -1,4 +1,4 @@
-"""DefaultStorageClass: a claim without a class gets the default one."""
+"""DefaultStorageClass: assigns the default StorageClass to a claim without a class."""
 
 from knarr.declare import Plugin
 

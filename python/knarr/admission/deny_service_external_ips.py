@@ -1,4 +1,4 @@
-"""DenyServiceExternalIPs: a Service cannot get new `externalIPs`, with which it could take the traffic of others."""
+"""DenyServiceExternalIPs: rejects new `externalIPs` on a Service, because they can hijack other traffic."""
 
 from knarr.declare import Plugin
 

@@ -31,7 +31,7 @@ def _modules(package: str) -> Iterator[str]:
 
 
 def declared() -> Iterator[tuple[str, Kind]]:
-    """Each module with its declared kind, unchanged. Raises TypeError for a module without a `KIND`."""
+    """Yield each module's name and its `KIND` as written. Raises TypeError if `KIND` is not a Kind."""
     for name in _modules(__name__):
         kind = importlib.import_module(name).KIND
         if not isinstance(kind, Kind):
@@ -56,7 +56,7 @@ def all_kinds() -> tuple[Kind, ...]:
 
 
 def documents() -> Iterator[tuple[Kind, bytes]]:
-    """Each kind with the document for the core, including admission."""
+    """Yield each kind and its encoded declaration for the Rust core, including its admission plugins."""
     plugins = all_plugins()
     for kind in all_kinds():
         yield kind, kind.encode(plugins)

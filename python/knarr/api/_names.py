@@ -13,7 +13,7 @@ from knarr.kits.package_files import package_file
 
 
 def key(kind: Kind) -> str:
-    """`v1/Pod`, `apps/v1/Deployment`"""
+    """Return the kind's key in the table, such as `v1/Pod` or `apps/v1/Deployment`."""
     return f"{kind.group}/{kind.version}/{kind.kind}".lstrip("/")
 
 
@@ -28,9 +28,8 @@ def built_in_groups() -> frozenset[str]:
 
 
 def complete(kind: Kind) -> Kind:
-    """The kind with its names, scope, verbs, type and column descriptions. Kinds that Kubernetes does not have are
-    returned unchanged.
-    """
+    """Fill in a kind's names, scope, verbs, type and column descriptions from Kubernetes' table. Kinds that are not in
+    the table are returned unchanged."""
     known = _names_table().get(key(kind))
     if known is None:
         return kind

@@ -39,13 +39,13 @@ DOCUMENT_BYTES_MAX = 8 << 20
 GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
 DECOMPRESSORS: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open}
 PROCESSORS = {"x86_64": ("amd64", "386"), "aarch64": ("arm64", "arm")}
-"""The architectures whose images a machine runs, its own first."""
+"""The image architectures that each machine type can run, the native architecture first."""
 SAVE_HINT = "create one with `docker save NAME:TAG`"
 _DOCKER_HUB = re.compile(r"^(index\.)?docker\.io/")
 _REGISTRY = re.compile(r"[^/]*[.:][^/]*/|localhost/")
 
 Descriptor = dict[str, Any]
-"""mediaType, digest and size of a blob, as in OCI's documents."""
+"""An OCI descriptor: the mediaType, digest and size of a blob."""
 
 
 class BlobLocation(NamedTuple):
@@ -58,11 +58,11 @@ class BlobLocation(NamedTuple):
 
 @dataclass(frozen=True)
 class ArchivedImage:
-    """An image in an archive, for this machine."""
+    """An image in an archive, resolved to this machine's architecture."""
 
     name: str
     documents: tuple[Descriptor, ...]
-    """Its indexes, if it has any, and then its manifest."""
+    """The image's indexes, if any, followed by its manifest."""
     config: Descriptor
     layers: tuple[Descriptor, ...]
     diff_ids: tuple[str, ...] = ()
@@ -82,7 +82,7 @@ class ArchivedImage:
 
 
 class Archive:
-    """The images and blobs of a file. Use it with `with`."""
+    """An open image archive with its images and blobs. Use it as a context manager."""
 
     def __init__(self, file: IO[bytes], where: str) -> None:
         self._file, self._where = file, where
@@ -97,7 +97,7 @@ class Archive:
         self._file.close()
 
     def pieces(self, part: BlobLocation, size: int) -> Iterator[bytes]:
-        """A blob in pieces of `size` bytes. May be used by several threads at a time."""
+        """Read a blob in chunks of `size` bytes. Thread-safe."""
         if part.data is not None:
             yield part.data
             return
@@ -106,11 +106,11 @@ class Archive:
             yield os.pread(self._file.fileno(), min(size, end - at), at)
 
     def read(self, part: BlobLocation) -> bytes:
-        """A whole blob."""
+        """Read a whole blob into memory."""
         return b"".join(self.pieces(part, part.size or 1))
 
     def document(self, descriptor: Mapping[str, Any]) -> Any:
-        """A manifest, index or configuration. Raises ArchiveError."""
+        """Read, verify and parse a manifest, index or configuration. Raises ArchiveError."""
         part = self.blobs.get(descriptor["digest"])
         if part is None or part.size > DOCUMENT_BYTES_MAX:
             raise self._damage_error(f"{descriptor['digest']} is missing")
@@ -130,7 +130,7 @@ class Archive:
                 raise self._damage_error(f"{digest} has other contents")
 
     def with_new_manifest(self, image: ArchivedImage) -> ArchivedImage:
-        """The same configuration and layers, under a manifest that is made here."""
+        """Return the image with a newly generated manifest for the same configuration and layers."""
         parts = (self.blobs[layer["digest"]] for layer in image.layers)
         return self._image(image.name, self._new_manifest(self.blobs[image.config["digest"]], parts))
 
@@ -154,7 +154,7 @@ class Archive:
             raise ArchiveError(f"{self._where} contains no image name", hint)
 
     def _members(self) -> dict[str, BlobLocation]:
-        """The archive's files by name. Docker stores a layer that several images have as a link."""
+        """Locate the tar's files by name. Links are resolved, because Docker stores shared layers as links."""
         found, links = dict[str, BlobLocation](), dict[str, str]()
         with tarfile.open(fileobj=self._file, mode="r:") as tar:
             for member in tar:
@@ -186,7 +186,7 @@ class Archive:
         return ArchivedImage(name, documents, document["config"], layers, tuple(config["rootfs"]["diff_ids"]))
 
     def _select_platform(self, name: str, target: Descriptor) -> tuple[Descriptor, ...]:
-        """The documents from the target down to the manifest that is for this processor and is in the archive."""
+        """Return the descriptors from `target` down to the archive's manifest for this machine's architecture."""
         if target["mediaType"] not in INDEXES:
             return (bare_descriptor(target),)
         entries = self.document(target)["manifests"]
@@ -199,7 +199,7 @@ class Archive:
         raise self._platform_error(name, " and ".join(sorted(kinds)) or "no processor")
 
     def _convert_docker_image(self, saved: Mapping[str, Any]) -> Descriptor:
-        """Make the manifest of an image in `docker save`'s format, whose files have other names than their digests."""
+        """Generate a manifest for an image in the legacy `docker save` format, whose files are not named by digest."""
         return self._new_manifest(self._part(saved["Config"]), map(self._part, saved["Layers"]))
 
     def _new_manifest(self, config: BlobLocation, layers: Iterable[BlobLocation]) -> Descriptor:
@@ -217,7 +217,7 @@ class Archive:
         return self._add(MANIFEST, digest_of(data), BlobLocation(len(data), data=data))
 
     def _layer(self, part: BlobLocation, diff_id: str) -> Descriptor:
-        """The digest of a layer that is not compressed is in the configuration. containerd verifies it."""
+        """Register a layer blob. An uncompressed layer's digest is its `diff_id`, which containerd verifies."""
         start = next(self.pieces(part, len(ZSTD)), b"")
         if start.startswith(GZIP):
             return self._add(f"{LAYER}.gzip", self._digest(part), part)
@@ -251,7 +251,7 @@ class Archive:
 
 
 def read(path: Path, *, decompress: bool = True) -> Archive:
-    """The archive in a file. Raises ArchiveError, and OSError if the file cannot be read."""
+    """Open an image archive and read its metadata. Raises ArchiveError, or OSError if the file is unreadable."""
     file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes it)
     try:
         start = os.pread(file.fileno(), 8, 0)
@@ -284,7 +284,7 @@ def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
         if isinstance(error, OSError) and error.errno:  # gzip and bz2 report bad data without an errno.
             raise
         raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
-    unpacked.seek(0)  # also writes what is buffered
+    unpacked.seek(0)  # also flushes the write buffer
     return unpacked
 
 
@@ -297,7 +297,7 @@ def full_name(name: str) -> str:
 
 
 def name_of(annotations: Mapping[str, str]) -> str:
-    """An image's name in an index. Some programs write only the tag as its reference, which is no name."""
+    """Return the image name in an index entry's annotations, or "" if they hold only a tag, as some tools write."""
     reference = annotations.get(REF_NAME_ANNOTATION, "")
     return annotations.get(NAME_ANNOTATION) or (reference if "/" in reference or ":" in reference else "")
 
@@ -312,6 +312,5 @@ def digest_of(data: bytes) -> str:
 
 
 def processors() -> tuple[str, ...]:
-    """The architectures whose images this machine runs."""
     machine = platform.machine()
     return PROCESSORS.get(machine, (machine,))

@@ -16,9 +16,9 @@ from .images import Image
 class Client(Connection):
     """A client of the containerd at `endpoint`. `async with Client(namespace="demo") as client: ...`
 
-    namespace: where images and containers are; Kubernetes' are in `k8s.io`. snapshotter: what unpacks images.
-    Each service of containerd's API is an attribute with typed methods, such as `client.images.list()`. Everything
-    raises `Error`.
+    namespace: the containerd namespace; Kubernetes uses `k8s.io`. snapshotter: the plugin that unpacks images. Each
+    service of containerd's API is an attribute with typed methods, such as `client.images.list()`. Failed calls raise
+    `Error`.
     """
 
     # Images
@@ -32,11 +32,11 @@ class Client(Connection):
         return await images.load(self, Path(archive), progress)
 
     def export(self, name: str) -> AsyncIterator[bytes]:
-        """An image as an archive, in pieces. `load` and `docker load` read it. Raises NotFound."""
+        """Stream an image as an archive that `load` and `docker load` can read. Raises NotFound."""
         return images.export(self, name)
 
     async def image(self, name: str) -> Image:
-        """Raises NotFound."""
+        """Look up an image by name. Raises NotFound."""
         return await images.get(self, name)
 
     # Containers
@@ -53,10 +53,10 @@ class Client(Connection):
         host_network: bool = False,
         change: Callable[[dict[str, Any]], None] = lambda _spec: None,
     ) -> AsyncIterator[Container]:
-        """A new container, which is removed at the end of the block.
+        """Create a container, and remove it at the end of the block.
 
-        command: instead of the image's. env: additional variables. mounts: folders and files of this machine, by their
-        path in the container. host_network: use the machine's network; otherwise there is only loopback.
+        command: overrides the image's command. env: additional variables. mounts: maps container paths to host paths.
+        host_network: use the host's network; otherwise there is only loopback.
         change: called with the OCI runtime specification, and may change it.
         """
         if isinstance(image, str):

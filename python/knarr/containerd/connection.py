@@ -35,7 +35,7 @@ RELEASE_SECONDS = 120.0
 
 
 def expiry_label(seconds: int) -> str:
-    """A time from now, as containerd's labels have it."""
+    """Format the time `seconds` from now as the value of a `containerd.io/gc.expire` label."""
     return format_time(datetime.now(UTC) + timedelta(seconds=seconds))
 
 
@@ -72,8 +72,8 @@ class Connection:
 
     @asynccontextmanager
     async def lease(self) -> AsyncIterator[str]:
-        """Protect everything that is created in the block from garbage collection. Whatever has no reference at its end
-        is deleted."""
+        """Protect everything created in the block from garbage collection. Anything still unreferenced when the block
+        ends is deleted."""
         expires = expiry_label(LEASE_SECONDS)
         made = await self.leases.create(id=f"knarr-{uuid.uuid4()}", labels={"containerd.io/gc.expire": expires})
         token, succeeded = self._lease.set(made.lease.id), False

@@ -29,7 +29,7 @@ from .images import Image
 
 RUNTIME = "io.containerd.runc.v2"
 STREAM_BYTES_MAX = 1 << 20
-"""How much output is read ahead; a process that writes more waits."""
+"""How much output is buffered before the process blocks on writing."""
 
 
 class Pipes:
@@ -46,7 +46,7 @@ class Pipes:
         self._transports: list[asyncio.ReadTransport] = []
 
     async def open(self, name: str) -> asyncio.StreamReader:
-        """A reader of stdout or stderr."""
+        """Open the stdout or stderr pipe for reading."""
         reader = asyncio.StreamReader(STREAM_BYTES_MAX)
         file = os.fdopen(os.open(self.paths[name], os.O_RDONLY | os.O_NONBLOCK), "rb", 0)
         make = asyncio.get_running_loop().connect_read_pipe
@@ -84,12 +84,12 @@ class Process:
         self._waiting = asyncio.Lock()
 
     async def wait(self) -> int:
-        """The exit code; 128 and the signal's number if a signal ended it."""
+        """Wait for the process and return its exit code, which is 128 + N if signal N killed it."""
         async with self._waiting:
             if self._code is None:
                 where = {"container_id": self._container, "exec_id": self._exec_id}
                 self._code = (await self._client.tasks.wait(**where)).exit_status
-                if self._exec_id:  # otherwise the container keeps its record
+                if self._exec_id:  # containerd keeps the record of an exec process until it is deleted
                     await self._client.tasks.delete_process(**where)
             return self._code
 
@@ -105,7 +105,7 @@ class Process:
 
 
 class Container:
-    """A container. `Client.container` makes one."""
+    """A container, as created by `Client.container`."""
 
     def __init__(self, client: Connection, name: str, document: Mapping[str, Any]) -> None:
         self._client, self.name, self._spec = client, name, document
@@ -113,7 +113,7 @@ class Container:
         self._tasks = TaskSet("container")
 
     async def start(self, stdin: bytes | None = None) -> Process:
-        """Start its process. Raises Error, for example if the program does not exist."""
+        """Start the container's main process. Raises Error, for example if the program does not exist."""
         client, pipes = self._client, self._open(stdin)
         stdout, stderr = await pipes.open("stdout"), await pipes.open("stderr")
         paths = pipes.paths
@@ -152,7 +152,7 @@ class Container:
         return Process(client, self.name, exec_id, pid, stdout, stderr)
 
     async def remove(self) -> None:
-        """End its processes, and delete it with its files. Does nothing if it is gone."""
+        """Kill the container's processes, and delete it and its files. Does nothing if it is already gone."""
         client = self._client
         try:
             with suppress(NotFound):
@@ -176,7 +176,7 @@ class Container:
     async def _feed(self, pipes: Pipes, exec_id: str) -> None:
         if "stdin" in pipes.paths:
             await pipes.feed()
-            with suppress(Error):  # it has ended without reading all of it
+            with suppress(Error):  # the process may have exited without reading all its input
                 await self._client.tasks.close_io(container_id=self.name, exec_id=exec_id, stdin=True)
 
 

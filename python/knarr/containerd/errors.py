@@ -37,7 +37,7 @@ class ArchiveError(Error):
 
 
 def translate(error: grpc.aio.AioRpcError) -> Error:
-    """The exception for an error of gRPC."""
+    """Convert a gRPC error to the matching exception of this package."""
     message, code = error.details() or "", code_name(error)
     if error.code() is grpc.StatusCode.NOT_FOUND:
         return NotFound(message, code)

@@ -1,4 +1,4 @@
-"""Images: from an archive into containerd, and back into an archive.
+"""Loads image archives into containerd, and exports images as archives.
 
     content     blobs by digest; those without a reference are collected as garbage
                 index -> manifest -> config, layers        references are labels: containerd.io/gc.ref.content.*
@@ -6,7 +6,7 @@
                 config -> topmost snapshot                 containerd.io/gc.ref.snapshot.*
     images      name -> index or manifest
 
-A load happens under a lease: whatever it has made is removed with the lease, unless an image refers to it by then.
+A load holds a lease. When the lease ends, containerd removes everything that no image refers to.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ class Image:
 
 
 def chain_ids(diff_ids: Sequence[str]) -> list[str]:
-    """The name of the snapshot of each layer together with those below it."""
+    """Return each layer's OCI chain ID, which names the snapshot of that layer and all layers below it."""
     chain: list[str] = []
     for diff_id in diff_ids:
         chain.append(digest_of(f"{chain[-1]} {diff_id}".encode()) if chain else diff_id)
@@ -61,7 +61,7 @@ async def load(client: Connection, path: Path, progress: Callable[[int], None]) 
             sent = _Sender(client, archive, progress)
             for image in archive.images:
                 await _load(client, archive, image, sent)
-            # Names are given last: until then nothing refers to what was sent.
+            # Name the images last, so that a failed load leaves only unreferenced blobs.
             for image in archive.images:
                 await _set_name(client, image.name, image.target)
     return [await get(client, image.name) for image in archive.images]
@@ -76,7 +76,7 @@ async def _load(client: Connection, archive: Archive, image: ArchivedImage, sent
             for number, layer in enumerate(image.layers):
                 await sent.blob(layer, {})
                 below = tasks.create_task(_unpack(client, layer, image.diff_ids[number], chain, number, below))
-    except ExceptionGroup as group:  # the first error has ended the other tasks
+    except ExceptionGroup as group:  # report the first error, which cancelled the other tasks
         raise group.exceptions[0] from None
     await sent.blob(image.config, {f"{SNAPSHOT}.{client.snapshotter}": chain[-1]} if chain else {})
     references = {f"{CONTENT}.l.{number}": layer["digest"] for number, layer in enumerate(image.layers)}
@@ -86,7 +86,7 @@ async def _load(client: Connection, archive: Archive, image: ArchivedImage, sent
 
 
 class _Sender:
-    """Sends blobs, each of them once."""
+    """Uploads blobs to containerd's content store, skipping duplicates."""
 
     def __init__(self, client: Connection, archive: Archive, progress: Callable[[int], None]) -> None:
         self._client, self._archive, self._progress = client, archive, progress
@@ -109,12 +109,12 @@ class _Sender:
                 await self._client.content.abort(ref=reference)
             raise
         finally:
-            responses.put_nowait(False)  # grpcio leaves the task that reads the requests waiting
+            responses.put_nowait(False)  # end the request generator, which grpcio would leave waiting
 
     async def _requests(
         self, reference: str, descriptor: Descriptor, labels: Mapping[str, str], responses: asyncio.Queue[bool]
     ) -> AsyncIterator[content_pb2.WriteContentRequest]:
-        """The first request asks whether the blob is there already. responses: True for each, False at the end.
+        """Yield a blob's STAT, WRITE and COMMIT requests. `responses` gets True per response, and False at the end.
 
         Each request waits for the response to the one before. If containerd ended the call during a write, grpcio would
         replace its error, such as a full disk, with "Internal error from Core".
@@ -192,7 +192,7 @@ def _descriptor(of: Mapping[str, Any]) -> descriptor_pb2.Descriptor:
 
 
 async def content(client: Connection, digest: str) -> bytes:
-    """A whole blob. Raises NotFound."""
+    """Read a whole blob from containerd. Raises NotFound."""
     return b"".join([answer.data async for answer in client.content.read(digest=digest)])
 
 

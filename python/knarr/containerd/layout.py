@@ -12,10 +12,10 @@ END = bytes(2 * tarfile.BLOCKSIZE)
 
 
 def repack(archive: Archive, images: Sequence[ArchivedImage], piece_bytes: int) -> Iterator[bytes]:
-    """An archive with these images and nothing else.
+    """Stream a new archive that contains only these images.
 
-    An archive lists its images twice, and a tar can have a name twice. So another program may find other images in the
-    original file than `Archive` did.
+    Another program could find different images in the original file than `Archive` did, because an archive has two
+    image lists and a tar may repeat a file name.
     """
     yield index_files(images)
     for digest in dict.fromkeys(blob["digest"] for image in images for blob in image.blobs):
@@ -28,7 +28,7 @@ def repack(archive: Archive, images: Sequence[ArchivedImage], piece_bytes: int) 
 
 
 def index_files(images: Sequence[ArchivedImage]) -> bytes:
-    """The beginning of an archive: the files that name its images."""
+    """Return the tar entries that start an archive: oci-layout, index.json and manifest.json."""
     manifests = [
         {
             **image.target,

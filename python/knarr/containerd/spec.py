@@ -1,4 +1,4 @@
-"""The OCI runtime specification of a container: what runc is told. Pure.
+"""Builds a container's OCI runtime specification for runc. Does no I/O.
 
 Source: OCI runtime specification 1.0, config.md and config-linux.md.
 """
@@ -30,14 +30,14 @@ CAPABILITIES = [
         "AUDIT_WRITE",
     )
 ]
-"""Container engines grant these by default."""
+"""The capabilities that container engines grant by default."""
 MASKED = ("acpi", "kcore", "keys", "latency_stats", "timer_list", "timer_stats", "sched_debug", "scsi")
 READONLY = ("bus", "fs", "irq", "sys", "sysrq-trigger")
 
 
 def process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str, str], terminal: bool) -> Any:
-    """The process that an image starts. command: instead of the image's. Raises ValueError for a user by name: only the
-    container's own /etc/passwd knows its number."""
+    """Build the `process` section from an image's configuration. `command` overrides the image's command. Raises
+    ValueError if the user is not numeric, because only the container's /etc/passwd could resolve the name."""
     arguments = list(command) or [*(config.get("Entrypoint") or ()), *(config.get("Cmd") or ())]
     user, _, group = str(config.get("User") or "0").partition(":")
     if not user.isdecimal() or not (group or "0").isdecimal():
@@ -58,7 +58,7 @@ def process(config: Mapping[str, Any], command: Sequence[str], env: Mapping[str,
 
 
 def specification(started: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
-    """Return the whole document. `started` is the result of `process`, and `binds` maps container to host paths."""
+    """Build the runtime specification. `started` is its `process` section; `binds` maps container to host paths."""
     namespaces = ["pid", "ipc", "uts", "mount", *(() if host_network else ("network",))]
     if host_network:
         binds = {"/etc/hosts": "/etc/hosts", "/etc/resolv.conf": "/etc/resolv.conf", **binds}

@@ -28,7 +28,7 @@ class Column:
     json_path: str = ""
 
     def document(self) -> dict[str, Any]:
-        """Raises ValueError without a source."""
+        """Return the column's JSON form. Raises ValueError if it has no path, cell or json_path."""
         if not (self.path or self.cell or self.json_path):
             raise ValueError(f"column {self.name}: a path or a cell")
         fields = {key: value for key, value in vars(self).items() if value not in ("", 0) and key != "of"}

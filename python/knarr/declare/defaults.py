@@ -1,4 +1,4 @@
-"""Defaults. They are set wherever a type occurs, parents before children, in the declared order."""
+"""Declares field defaults. They apply wherever a type occurs, parents before children, in the declared order."""
 
 from __future__ import annotations
 
@@ -8,14 +8,13 @@ from knarr.declare.json import Node, node
 
 
 def set_to(path: str, value: Any, *, when: Node | None = None, zero: bool = False, make: bool = False) -> Node:
-    """A constant, if there is no value. `zero`: a zero value, as Go writes it, counts as absent. `make`: create missing
-    parent structs.
-    """
+    """Default a missing field to a constant. With `zero`, Go's zero value counts as missing. With `make`, missing
+    parent structs are created."""
     return {**node("default", "set", path=path, when=when, zero=zero, make=make), "value": value}
 
 
 def copy(path: str, source: str, *, when: Node | None = None, zero: bool = False) -> Node:
-    """The value of another field, if there is no value; nothing if that is absent too."""
+    """Default a missing field to the value of `source`, if `source` is set."""
     return {**node("default", "copy", path=path, when=when, zero=zero), "from": source}
 
 

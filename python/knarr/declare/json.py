@@ -11,8 +11,7 @@ Nodes: TypeAlias = Sequence[Node]
 
 
 def node(tag: str, name: str, /, **fields: Any) -> Node:
-    """A node. Fields that are None, False, or an empty string or list are omitted, because these are the defaults in
-    the core.
+    """Build a node. Fields that are None, False, "" or [] are omitted, because the core defaults to these values.
 
     A trailing underscore of a field's name is removed (`if_`), and an inner one becomes camel case (`once_set`:
     `onceSet`).

@@ -37,7 +37,7 @@ class TypeRules:
     uses: tuple[TypeRules, ...] = ()
 
     def walk(self) -> Iterator[TypeRules]:
-        """This one and all that it uses, each once."""
+        """Yield these rules and all rules that they use, directly or indirectly, without duplicates."""
         seen: dict[str, TypeRules] = {}
 
         def visit(one: TypeRules) -> None:
@@ -56,9 +56,8 @@ class TypeRules:
 
 @dataclass(frozen=True)
 class Scale:
-    """The paths of the scale subresource's numbers and selector. labels: the selector is a map of labels, not a
-    LabelSelector.
-    """
+    """The paths of the replica counts and the selector for the scale subresource. `labels` means that the selector is a
+    label map, not a LabelSelector."""
 
     spec_replicas: str = "spec.replicas"
     status_replicas: str = "status.replicas"
@@ -70,12 +69,12 @@ class Scale:
 @dataclass(frozen=True)
 class Subresource:
     """A subresource.
-    verbs: without any, a built-in kind's subresource has those of Kubernetes, and its body.
-    body: group, version and kind of the body where that is not the parent's.
-    changes: the fields that an update through it may change, besides metadata (empty: all but the status; the status
-    subresource: that).
-    prepare: steps before those rules.
-    cold: a Python route answers."""
+    verbs: if empty, a built-in kind takes the verbs and body from Kubernetes' table.
+    body: the group, version and kind of the request body, if they differ from the parent's.
+    changes: the fields that an update may change, besides metadata. If empty, the status subresource may change the
+    status, and other subresources everything else.
+    prepare: steps that run before the `update` rules.
+    cold: whether a Python route serves the subresource instead of the core."""
 
     name: str
     verbs: tuple[str, ...] = ()
@@ -114,8 +113,8 @@ def status(*update: Node) -> Subresource:
 
 @dataclass(frozen=True)
 class Selectable:
-    """A field for field selectors. paths: where its value is (its own name if empty); the first one that is set
-    counts. hidden: only other versions of the kind can be selected by it."""
+    """A field that field selectors can use. Its value comes from the first of `paths` that is set, or from `field` if
+    there are no paths. A `hidden` field is selectable only in other versions of the kind."""
 
     field: str
     paths: tuple[str, ...] = ()
@@ -128,9 +127,8 @@ class Selectable:
 
 @dataclass(frozen=True)
 class Storage:
-    """A kind that is another form of a stored kind. fields: (name here, name there) of top-level fields with different
-    names. conversion: a native function (rust/knarr-kinds) for all other differences.
-    """
+    """Declares that a kind is stored as another kind. `fields` lists renamed top-level fields as (served name, stored
+    name). `conversion` names a function in rust/knarr-kinds that converts all other differences."""
 
     group: str
     version: str
@@ -157,7 +155,7 @@ class Custom:
 
 
 def _substitute_kind(value: Any, kind: str) -> Any:
-    """The same JSON, with `{kind}` in its texts replaced by the kind's name."""
+    """Return a copy of the JSON with `{kind}` replaced by the kind's name in every string."""
     if isinstance(value, str):
         return value.replace("{kind}", kind)
     if isinstance(value, (list, tuple)):
@@ -184,10 +182,9 @@ class Kind:
     behavior: special code for writes and deletions of the objects, by its name in rust/knarr-kinds.
     lifetime_seconds: the objects are deleted this long after their last change; 0: never.
     returns_deleted: a delete returns the object (Kubernetes' ReturnDeletedObject).
-    protobuf: clients may use it for the objects.
+    protobuf: whether clients may send and receive the objects as protobuf.
     creates: a create is forwarded to another kind's subresource (group, plural, subresource), and nothing is stored.
-    renewed: the path of a time that clients renew again and again; except for the rule about its format, no rule may
-    depend on it.
+    renewed: the path of a heartbeat timestamp. No rule may depend on it, except for the check of its format.
     custom: the kind has a schema instead of a type.
     deprecation: the warning for clients that use this version.
 
@@ -239,7 +236,7 @@ class Kind:
     graceful: bool = False
 
     def _behavior(self) -> str:
-        """Raises ValueError if the fields name more than one."""
+        """Return the name of the kind's behavior, or "". Raises ValueError if the fields imply several."""
         names = {self.behavior, "pod" if self.graceful else "", "service" if self.allocations else ""} - {""}
         if len(names) > 1:
             raise ValueError(f"{self.kind} can have one behavior, not {' and '.join(sorted(names))}")
@@ -253,9 +250,8 @@ class Kind:
         return TypeRules("", uses=self.types).walk()
 
     def document(self, plugins: Sequence[Plugin] = (), settings: Mapping[str, Any] = _NO_SETTINGS) -> dict[str, Any]:
-        """The document that the core compiles. plugins: the known admission plugins; those for this kind are used, in
-        order. settings: the cluster's, for behaviors that need some (`serviceCidr`, `podRanges`).
-        """
+        """Return the JSON document that the core compiles. It includes the `plugins` that apply to this kind, in order.
+        `settings` are the cluster settings that behaviors need (`serviceCidr`, `podRanges`)."""
         rules = {one.name: list(one.rules) for one in self.type_rules() if one.rules}
         defaults: dict[str, list[Node]] = {}
         if self.defaults:

@@ -38,14 +38,13 @@ def first(*rules: Node) -> Node:
 
 
 def required(detail: str = "", *, pointer: bool = False, number: bool = False) -> Node:
-    """`Required value` for null, "", [] and {}; with `pointer` for null only; with `number` for 0 too."""
+    """Report `Required value` for null, "", [] and {}. With `pointer`, only for null; with `number`, also for 0."""
     return node("rule", "required", detail=detail, pointer=pointer, number=number)
 
 
 def one_of(*values: str, optional: bool = False, required: bool = False, invalid: str | None = None) -> Node:
-    """`Unsupported value` unless it is one of these, which are listed in this order. An absent value counts as ""
-    unless `optional` or `required`.
-    """
+    """Report `Unsupported value` unless the value is in `values`, which the error lists in this order. A missing value
+    counts as "" unless `optional` or `required` is set."""
     return node("rule", "enum", values=list(values), optional=optional, required=required, invalid=invalid)
 
 
@@ -60,7 +59,7 @@ def text_pointer(format_: str) -> Node:
 
 
 def between(low: int | None = None, high: int | None = None, *, zero: bool = False, detail: str | None = None) -> Node:
-    """A number within limits. An absent one is not checked, or counts as 0 with `zero`."""
+    """Require a number from `low` to `high`. A missing value is skipped, or counts as 0 if `zero` is set."""
     out = dict(node("rule", "range", zero=zero, detail=detail))
     if low is not None:
         out["min"] = low
@@ -70,19 +69,19 @@ def between(low: int | None = None, high: int | None = None, *, zero: bool = Fal
 
 
 def at_most(count: int, *, invalid: str | None = None) -> Node:
-    """The maximum number of bytes (`Too long`) or entries (`Too many`)."""
+    """Limit the number of bytes (`Too long`) or entries (`Too many`)."""
     return {**node("rule", "length", invalid=invalid), "max": count}
 
 
 def text(
     format_: str, *, empty: bool = False, prefix: bool = False, report: str | None = None, before: str = ""
 ) -> Node:
-    """Text with a named format; "" is checked only with `empty`. `report`: the child that the error names."""
+    """Require a named string format. "" is checked only with `empty`. `report` is the child field to blame."""
     return node("rule", "format", format=format_, empty=empty, prefix=prefix, report=report, before=before)
 
 
 def name(format_: str = "dns1123Subdomain") -> Node:
-    """The name of another object: required, with the name format of its kind."""
+    """Require a non-empty object name in the given format."""
     return first(required(), text(format_))
 
 
@@ -94,8 +93,8 @@ def unique(
     sound: bool = False,
     show: str = "key",
 ) -> Node:
-    """No two items may be equal, in some fields or completely. `show`: `key`, `keys` or `item`, for the value in
-    `Duplicate value`. `sound`: ignore items that have other errors."""
+    """Reject duplicate items, compared by the fields `by` or else as a whole. `show` (`key`, `keys` or `item`) selects
+    the value printed in `Duplicate value`. With `sound`, items that have other errors are ignored."""
     shown = None if show == "key" else show
     return node(
         "rule", "unique", by=list(by), report=report, skip_empty=skip_empty, invalid=invalid, sound=sound, show=shown
@@ -103,8 +102,8 @@ def unique(
 
 
 def union(members: dict[str, Nodes], *, many: str, none: str | None = None) -> Node:
-    """Exactly one of several fields. The rules of the first one that is set are applied; others are `Forbidden:
-    many`."""
+    """Require exactly one of several fields. The first field that is set is validated by its rules; any others are
+    reported as `Forbidden` with the message `many`."""
     pairs = [[field, list(rules)] for field, rules in members.items()]
     return node("rule", "union", members=pairs, many=many, none=none)
 
@@ -112,57 +111,57 @@ def union(members: dict[str, Nodes], *, many: str, none: str | None = None) -> N
 def fail(
     reason: str, detail: str = "", *, report: str | None = None, value: Any = None, value_at: str | None = None
 ) -> Node:
-    """Always an error. reason: required, invalid, forbidden, duplicate, notFound."""
+    """Always report an error. `reason` is required, invalid, forbidden, duplicate or notFound."""
     shown = {} if value is None else {"value": value}
     return {**node("rule", "fail", reason=reason, detail=detail, report=report, value_at=value_at), **shown}
 
 
 def forbidden(detail: str) -> Node:
-    """`Forbidden` if this is set."""
+    """Report `Forbidden` if the value is set."""
     return node("rule", "fail", reason="forbidden", detail=detail, if_set=True)
 
 
 def forbidden_pointer(detail: str) -> Node:
-    """`Forbidden` if this is anything but null."""
+    """Report `Forbidden` unless the value is null."""
     return when(is_set(pointer=True), fail("forbidden", detail))
 
 
 def found_in(place: str, key: str, *, invalid: str | None = None) -> Node:
-    """The text must be the key of an item of a list elsewhere."""
+    """Require that the string equals the `key` field of an item in the list at `place`."""
     return node("rule", "reference", list=place, key=key, invalid=invalid)
 
 
 def quantity(*, positive: bool = False, integer: bool = False) -> Node:
-    """A quantity that is at least zero, or greater than zero, or whole."""
+    """Require a non-negative quantity. `positive` also rejects zero, and `integer` rejects fractions."""
     return node("rule", "quantity", positive=positive, integer=integer)
 
 
 def label_selector() -> Node:
-    """A valid LabelSelector."""
+    """Require a valid LabelSelector."""
     return node("rule", "selector")
 
 
 def labels() -> Node:
-    """A valid map of labels."""
+    """Require a valid map of labels."""
     return node("rule", "selector", labels=True)
 
 
 def meta_create(
     name_format: str = "dns1123Subdomain", *, namespaced: bool = True, finalizers: str | None = None
 ) -> Node:
-    """ObjectMeta of a new object: name, namespace, labels, annotations, owners, finalizers. finalizers: `any` if they
-    need no domain."""
+    """Validate a new object's name, namespace, labels, annotations, owners and finalizers. With `finalizers="any"`,
+    finalizers need no domain prefix."""
     rule = node("rule", "meta", step="create", name=name_format, namespaced=namespaced, finalizers=finalizers)
     return at("metadata", rule)
 
 
 def meta_update(*, finalizers: str | None = None) -> Node:
-    """ObjectMeta of an updated object: immutable fields must not change. finalizers: as for `meta_create`."""
+    """Validate the ObjectMeta of an update, including its immutable fields. For `finalizers`, see `meta_create`."""
     return at("metadata", node("rule", "meta", step="update", finalizers=finalizers))
 
 
 def meta_template() -> Node:
-    """Labels and annotations of a template's metadata."""
+    """Validate the labels and annotations of a template's metadata."""
     return node("rule", "meta", step="template")
 
 
@@ -177,7 +176,7 @@ def each_new(*rules: Node) -> Node:
 
 
 def altered(*steps: Node, rules: Nodes) -> Node:
-    """Apply rules to this value after these steps have changed it. Only at the root of a type's rules."""
+    """Apply `rules` to the value as modified by `steps`. Allowed only at the root of a type's rules."""
     return node("rule", "altered", steps=list(steps), rules=list(rules))
 
 
@@ -204,7 +203,7 @@ def _finalizer() -> Node:
     return first(text("qualifiedName", empty=True), when(not_(standard), unqualified))
 
 
-# native rules as the first release named them, without arguments
+# Maps the first release's names of native rules, which took no arguments, to their current equivalents.
 _RENAMED: dict[str, Callable[[], Node]] = {
     "containerResources": lambda: native("resources"),
     "envFieldRef": lambda: native("fieldRef"),
@@ -237,7 +236,7 @@ def is_unset(place: str = ".", *, pointer: bool = False) -> Node:
 
 
 def is_value(place: str, *values: Any) -> Node:
-    """The value is one of these; None means absent."""
+    """True if the value at `place` is in `values`. None matches a missing value."""
     return {"in": list(values), "at": place}
 
 
@@ -282,7 +281,7 @@ def is_object(place: str = ".") -> Node:
 
 
 def some(place: str, field: str, *values: Any) -> Node:
-    """The list has an item whose field equals one of these."""
+    """True if the list at `place` has an item whose `field` is in `values`."""
     return {"some": list(values), "at": place, "field": field}
 
 

@@ -1,4 +1,4 @@
-"""Steps before validation, like those of Kubernetes' strategies, for objects that are created or updated."""
+"""Steps that modify an object before validation, like Kubernetes' PrepareForCreate and PrepareForUpdate."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from knarr.declare.json import Node, node
 
 
 def overwrite(path: str, value: Any, *, when: Node | None = None) -> Node:
-    """A constant, which replaces the existing value."""
+    """Set a field to a constant, replacing any existing value."""
     return {**node("step", "set", path=path, when=when), "value": value}
 
 
-set_to = overwrite  # its name in the first release
+set_to = overwrite  # alias: the first release used this name
 
 
 def clear(path: str, *, when: Node | None = None) -> Node:
@@ -25,7 +25,7 @@ def keep(path: str, *, when: Node | None = None) -> Node:
     return node("step", "keep", path=path, when=when)
 
 
-#: What an update of the status leaves alone in the kinds whose strategy says so (ResetObjectMetaForStatus).
+#: Keeps the metadata unchanged in a status update, like Kubernetes' ResetObjectMetaForStatus.
 KEEP_METADATA = tuple(
     keep(f"metadata.{field}")
     for field in ("deletionTimestamp", "labels", "annotations", "finalizers", "ownerReferences")

@@ -8,7 +8,7 @@ from typing import NamedTuple, overload
 
 
 class Evicted(NamedTuple):
-    """A pod that has to leave its node for one with a higher priority."""
+    """A pod that is preempted by a pod with a higher priority."""
 
     namespace: str
     name: str
@@ -62,9 +62,9 @@ class Report(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A decision.
+    """The details of one pod's scheduling decision.
 
-    node: None if there was none; `reason` says why.
+    node: the chosen node, or None if no node fits; `reason` then says why.
     nodes: the results for each node.
     """
 

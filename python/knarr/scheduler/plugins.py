@@ -1,8 +1,8 @@
-"""Filters and scores of the user's own.
+"""User-defined filter and score plugins.
 
-A plugin is called for many pods at once, in a thread. If it raises for a batch, it is called again for each of its
-pods, so that only those fail for which it raises. If it does not return in time, the pods that it concerns get no
-node, and it is not called again before it has returned. Other pods are not affected.
+A plugin is called in a thread, with a batch of pods. If it raises, it is retried for each pod alone, so that only the
+offending pods fail. If it times out, its pods stay unscheduled, and it is not called again until it has returned. Other
+pods are not affected.
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
 Given = tuple[str, str, int, list[int], bytes, bytes]
-"""For the core: name, what is said about refused nodes, weight, numbers of the pods, and a byte for each pod and node:
-whether it fits, and its score."""
+"""A plugin's result for the core: its name, rejection message and weight, the pod indexes, and the filter and score
+tables, which have one byte per pod and node."""
 
 _SCORE_MAX: Final = 100
 
@@ -22,7 +22,7 @@ _SCORE_MAX: Final = 100
 class Plugin:
     """Override `filter`, `score` or both. Results must depend on the arguments only.
 
-    weight: of the scores; the default plugins have weights from 1 to 3. timeout: seconds for one call.
+    weight: multiplies the scores; the default plugins use 1 to 3. timeout: the limit for one call, in seconds.
     """
 
     weight: int = 1
@@ -51,14 +51,14 @@ class _PluginTimeout(Exception):
 
 
 class Caller:
-    """Calls one plugin."""
+    """Runs one plugin, and handles its timeouts and exceptions."""
 
     def __init__(self, plugin: Plugin) -> None:
         self._plugin = plugin
         self._running: threading.Thread | None = None
 
     def ask(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[Given]:
-        """What the plugin says about the pods that it concerns. nodes: None where there is none any more."""
+        """Run the plugin on the pods that it concerns. In `nodes`, None stands for a removed node."""
         present = [index for index, node in enumerate(nodes) if node is not None]
         shown = [nodes[index] for index in present]
 
@@ -94,7 +94,7 @@ class Caller:
             yield from attempt(concerned)
 
     def _run_with_timeout(self, work: Callable[[], T]) -> T:
-        """Run this in a thread, which cannot be stopped if it takes too long."""
+        """Run `work` in a thread. After a timeout the thread keeps running, because it cannot be stopped."""
         if self._running is not None and self._running.is_alive():
             raise _PluginTimeout
         results: list[T] = []
@@ -128,7 +128,7 @@ def _score(value: Any) -> int:
 
 
 def _table(rows: Any, count: int, present: list[int], width: int, read: Callable[[Any], int]) -> bytes:
-    """A byte for each pod and node; empty for None. Raises ValueError if a row or a value is missing."""
+    """Encode rows as one byte per pod and node; None gives no bytes. Raises ValueError for a wrong shape."""
     if rows is None:
         return b""
     if len(rows) != count:

@@ -1,4 +1,4 @@
-"""`Snapshot`: a cluster in memory, in which pods get nodes."""
+"""`Snapshot`: an in-memory copy of a cluster for simulating scheduling."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from knarr.sdk.objects import InputError, read
 from knarr.sdk.sync import SyncClient
 
 Made = tuple[bytes, dict[int, str], list[tuple[str, str, str]]]
-_BATCH: Final = 256  # pods that a plugin gets at once
+_BATCH: Final = 256  # the number of pods per plugin call
 _REQUIRED: Final = ("nodes", "pods")
 _PRIORITY_CLASSES: Final = "priorityclasses.scheduling.k8s.io"
 _CAPACITY: Final = ("csidrivers.storage.k8s.io", "csistoragecapacities.storage.k8s.io")  # listed in this order
@@ -32,8 +32,8 @@ _GROUP: Final = "scheduling.x-k8s.io/pod-group"
 
 
 class Snapshot:
-    """objects: nodes, pods and whatever else the cluster has, as dicts, YAML or a Path. Kinds that do not matter to
-    scheduling are ignored. Pods without a node wait for `decide`.
+    """An in-memory cluster. `objects` are its nodes, pods and other objects, as dicts, YAML or a Path. Kinds that do
+    not affect scheduling are ignored. Pods without a node wait for `decide`.
 
     seed: breaks ties between equally good nodes. Equal objects, pods and seeds give equal plans. configuration: a file
     with a KubeSchedulerConfiguration. Raises InputError for objects and settings that cannot be read.
@@ -52,14 +52,14 @@ class Snapshot:
         except ValueError as error:
             raise InputError(str(error)) from None
         self._callers = [Caller(plugin) for plugin in plugins]
-        self._pods: dict[tuple[str, str], Any] = {}  # for plugins; empty without them
+        self._pods: dict[tuple[str, str], Any] = {}  # filled only if there are plugins
         self._nodes: dict[str, Any] = {}
         self._priorities = Priorities()
         self._put(_objects(objects, typed=True))
 
     @classmethod
     def of_cluster(cls, client: SyncClient, **options: Any) -> Snapshot:
-        """The current state of a cluster. options: as for `Snapshot`."""
+        """Take a snapshot of a live cluster. `options` are passed to `Snapshot`."""
         objects: list[Any] = []
         for kind in (*Core.kinds(), _PRIORITY_CLASSES):
             try:
@@ -71,7 +71,7 @@ class Snapshot:
                 if kind in _CAPACITY:
                     warnings.warn(f"storage capacity is ignored: you may not list {kind}", stacklevel=2)
                     objects = [item for item in objects if item.get("kind") != "CSIDriver"]
-                elif kind != _PRIORITY_CLASSES:  # the cluster's own pods have their priorities already
+                elif kind != _PRIORITY_CLASSES:  # PriorityClasses are optional: existing pods have a priority
                     raise
         return cls(objects, **options)
 
@@ -85,7 +85,7 @@ class Snapshot:
         return self._core.waiting()
 
     def decide(self, pods: Any = None, *, cpu: Any = None, memory: Any = None) -> Plan:
-        """Find nodes for pods, which then count as placed there. Those that fit nowhere wait for the next call.
+        """Schedule pods and record their placement. Pods that fit nowhere stay pending for the next call.
 
         pods: Pods, and workloads that stand for their pods; None: those that wait. With cpu (millicores) and memory
         (bytes), `pods` is one Pod, and a copy of it is placed for each pair of numbers: numpy arrays of integers, or
@@ -114,7 +114,7 @@ class Snapshot:
         )
 
     def _new_pods(self, objects: list[Any]) -> list[Any]:
-        """The pods that these objects stand for. Raises InputError for other kinds."""
+        """Expand workloads into pods and resolve their priorities. Raises InputError for other kinds."""
         owners: list[Any] = []
         pods: list[Any] = []
         for item in objects:
@@ -134,7 +134,7 @@ class Snapshot:
     def _decide(
         self, names: list[tuple[str, str]], objects: list[Any], order: Sequence[int], decide: Callable[..., Made]
     ) -> Plan:
-        """In one call of the core; with plugins in batches, by priority."""
+        """Schedule the pods in one call to the core or, if there are plugins, in batches ordered by priority."""
         positions = array("i", bytes(4 * len(names)))
         reasons: dict[int, str] = {}
         evicted: list[Evicted] = []
@@ -171,8 +171,8 @@ class Snapshot:
         return Plan(names, self._core.nodes(), positions, reasons, [Evicted(*pod) for pod in gone])
 
     def explain(self, pod: Any) -> Explanation:
-        """What the last decision about a pod was based on. This repeats all decisions up to that one, so it takes as
-        long as they did.
+        """Explain the last scheduling decision about a pod. This replays all earlier decisions, so it takes as long as
+        they did.
 
         pod: the object, its namespace and name, NAMESPACE/NAME, or a name in the namespace default. Raises ValueError
         if nothing was decided about it.
@@ -191,9 +191,8 @@ class Snapshot:
         return Explanation(node, reason, {each: Report(reasons, scores) for each, reasons, scores in nodes})
 
     def whatif(self, *, add: Any = (), drain: Iterable[str] = (), remove: Iterable[str] = ()) -> Plan:
-        """What would happen if these objects were added, and these nodes drained or removed: the plan for the pods that
-        would have to find a node, including those that wait already. The snapshot does not change. Raises ValueError
-        if there is no such node."""
+        """Simulate adding objects and draining or removing nodes, without changing the snapshot. Return the plan for
+        all pods that would then need a node, including pending pods. Raises ValueError for an unknown node."""
         other = object.__new__(Snapshot)
         other._core, other._callers = self._core.fork(), self._callers
         other._pods, other._nodes = dict(self._pods), dict(self._nodes)
@@ -224,7 +223,7 @@ def _decoder() -> Decoder:
 
 
 def _objects(given: Any, typed: bool = False) -> list[Any]:
-    """Lists of dicts are used as they are, because there may be very many. typed: each must say its kind."""
+    """Read objects, skipping the parser for a list of dicts, which may be huge. `typed` requires each `kind`."""
     if isinstance(given, list) and all(
         isinstance(item, dict) and item.get("kind", "" if typed else "Pod") not in ("", "List", "PodList")
         for item in given
@@ -239,19 +238,19 @@ def _name_of(item: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def _group(item: Mapping[str, Any]) -> str:
-    """The pod's group, which gets nodes together."""
+    """Return NAMESPACE/NAME of the pod's gang-scheduling group, or "" if it has none."""
     metadata = item.get("metadata") or {}
     group = (metadata.get("labels") or {}).get(_GROUP)
     return f"{metadata.get('namespace') or _NAMESPACE}/{group}" if group else ""
 
 
 def _rank(item: Mapping[str, Any]) -> tuple[int, str]:
-    """Pods are decided in this order."""
+    """Sort pods by descending priority, then by group."""
     return -((item.get("spec") or {}).get("priority") or 0), _group(item)
 
 
 def _numbers(given: Any) -> bytes:
-    """64-bit integers from a numpy array, an array or a list."""
+    """Pack a numpy array, an array or a list as 64-bit integers."""
     if hasattr(given, "astype"):
         converted: bytes = given.astype("int64", casting="same_kind").tobytes()
         return converted

@@ -1,4 +1,4 @@
-"""What a cluster does between a manifest and the scheduler: controllers create pods, and admission sets priorities."""
+"""Simulates the steps before scheduling: controllers create pods, and admission sets their priorities."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def is_workload(item: Mapping[str, Any]) -> bool:
 
 
 def expand(item: Object, nodes: Iterable[Object]) -> tuple[list[Object], list[Object]]:
-    """The owner by which the scheduler spreads a workload's pods, if any; and the pods that run at once, named NAME-0,
-    NAME-1 and so on, or for a DaemonSet NAME-NODE. Raises InputError."""
+    """Expand a workload into (owners, pods). The scheduler spreads pods by their owner. The pods are those that run
+    concurrently, named NAME-0, NAME-1 and so on, or NAME-NODE for a DaemonSet. Raises InputError."""
     kind, meta, spec = item["kind"], item.get("metadata") or {}, item.get("spec") or {}
     name, namespace = meta.get("name") or "", meta.get("namespace") or "default"
     if kind == "CronJob":
@@ -90,12 +90,12 @@ class Priorities:
         self._default = min(defaults, key=lambda each: each.get("value", 0), default=None)
 
     def with_classes(self, objects: Iterable[Object]) -> Priorities:
-        """These classes, and those among the objects."""
+        """Return a copy that also has the PriorityClasses among `objects`."""
         added = {item["metadata"]["name"]: item for item in objects if item.get("kind") == "PriorityClass"}
         return Priorities(self._classes | added)
 
     def resolve(self, item: Object) -> Object:
-        """A new pod with the priority of its class. Other objects, and pods that have a priority, are not changed.
+        """Return the pod with its class's priority set. Other objects, and pods with a priority, are unchanged.
         An unknown class gives a warning, and no priority."""
         spec = item.get("spec")
         if item.get("kind", "Pod") != "Pod" or not isinstance(spec, dict) or spec.get("priority") is not None:

@@ -88,7 +88,7 @@ pub struct Activation<'a, 'q> {
     given: Vec<Val<'a>>,
     variables: &'a Variables,
     values: RefCell<Vec<Variable<'a>>>,
-    /// What the variables have cost since the last evaluation.
+    /// The cost of the variables that were computed since the last evaluation.
     variables_cost: Cell<u64>,
     depth: Cell<usize>,
     budget: u64,
@@ -107,7 +107,7 @@ impl<'a, 'q> Activation<'a, 'q> {
             Some(resource) => (AuthzValue::Authorizer(Access::default()), AuthzValue::Resource(resource.clone())),
             None => (AuthzValue::Missing("authorizer"), AuthzValue::Missing("authorizer.requestResource")),
         };
-        // In the order of `admission::VARIABLES`.
+        // The values must be in the order of `admission::VARIABLES`.
         let objects = [given.object, given.old_object, given.request, given.namespace_object, given.params];
         let mut values: Vec<Val<'a>> = objects.into_iter().map(Val::dynamic).collect();
         values.extend([authority(authorizer), authority(resource), Val::Variables]);
@@ -122,7 +122,6 @@ impl<'a, 'q> Activation<'a, 'q> {
         }
     }
 
-    /// The budget that is left.
     pub fn budget(&self) -> u64 {
         self.budget
     }

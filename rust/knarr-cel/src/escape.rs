@@ -9,8 +9,8 @@ pub fn is_reserved(name: &str) -> bool {
     matches!(name, "true" | "false" | "null" | "in") || RESERVED.contains(&name)
 }
 
-/// None if the name cannot be written: it begins with a digit, or has a character other than letters, digits, `_`, `.`,
-/// `-` and `/`.
+/// Escapes a property name. Returns None if it begins with a digit, or has a character other than letters, digits, `_`,
+/// `.`, `-` and `/`.
 pub fn escape(name: &str) -> Option<Str> {
     if name.is_empty() || name.as_bytes()[0].is_ascii_digit() {
         return None;

@@ -39,7 +39,7 @@ use syntax::{issues, parser};
 pub struct Variable {
     pub name: &'static str,
     pub decl: Arc<Decl>,
-    /// The value may be missing: the variable is an optional value.
+    /// Whether the variable has CEL's optional type, because its value may be missing.
     pub optional: bool,
 }
 
@@ -49,7 +49,7 @@ pub struct Expression {
     root: plan::Op,
     result: Type,
     used: Vec<bool>,
-    /// The fields of `variables` that it selects.
+    /// The fields of `variables` that the expression selects.
     selected_variables: Vec<Str>,
     cost_max: u64,
 }
@@ -100,7 +100,7 @@ impl Expression {
         Self::build(source, &typed, names, decl)
     }
 
-    /// `places` lists the variable names in slot order. `decl` has the size limits for the cost estimate.
+    /// Parses, checks and plans. `places` has the variable names in slot order, `decl` the estimate's size limits.
     fn build(
         source: &str,
         declared: &[(Str, Type)],
@@ -127,12 +127,11 @@ impl Expression {
         })
     }
 
-    /// The type of the result.
     pub fn result(&self) -> &Type {
         &self.result
     }
 
-    /// Whether the expression reads a variable, by its position.
+    /// Whether the expression reads the variable with this index.
     pub fn uses(&self, variable: usize) -> bool {
         self.used.get(variable).copied().unwrap_or(false)
     }

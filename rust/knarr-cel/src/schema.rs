@@ -6,7 +6,7 @@
 use knarr_value::Str;
 use std::sync::Arc;
 
-/// The largest request that Kubernetes accepts, in bytes. The estimate depends on it, so it is the same number here.
+/// The largest request that Kubernetes accepts. Cost estimates depend on it, so it must match Kubernetes.
 const REQUEST_BYTES_MAX: u64 = 3 * 1024 * 1024;
 
 #[derive(Clone, Debug)]
@@ -37,11 +37,11 @@ pub enum Kind {
     DateTime,
     List(Arc<Decl>, ListType),
     Map(Arc<Decl>),
-    /// Sorted by [`Field::name`].
+    /// An object's fields, sorted by [`Field::name`].
     Object(Vec<Field>),
 }
 
-/// How lists are compared and added: `x-kubernetes-list-type`.
+/// `x-kubernetes-list-type`, which determines how lists are compared and concatenated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListType {
     Atomic,
@@ -58,7 +58,7 @@ pub struct Field {
     pub decl: Arc<Decl>,
 }
 
-/// A field of an object that is being declared.
+/// A schema property, as passed to [`Decl::object`].
 pub struct Property<'a> {
     pub name: &'a str,
     pub decl: Arc<Decl>,
@@ -145,7 +145,7 @@ impl Decl {
         }
     }
 
-    /// A field by its name in expressions.
+    /// Looks up a field by its escaped name, as expressions write it.
     pub fn field(&self, name: &str) -> Option<&Field> {
         let Kind::Object(fields) = &self.kind else { return None };
         let find = |name: &str| fields.binary_search_by(|f| f.name.as_deref().cmp(&Some(name))).ok();

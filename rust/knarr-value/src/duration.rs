@@ -32,7 +32,7 @@ pub fn parse(text: &str) -> Result<i64, String> {
         nanoseconds += number * scale;
         rest = after;
     }
-    // Go uses 64 signed bits.
+    // Go stores durations as int64, so reject larger values.
     if nanoseconds > i64::MAX as f64 {
         return Err(invalid());
     }

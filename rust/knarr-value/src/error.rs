@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-/// Why a text or bytes are invalid.
+/// An error in parsing or encoding a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
@@ -15,13 +15,13 @@ pub enum Error {
     Yaml { message: String, line: usize, column: usize },
     /// Nested deeper than [`crate::json::DEPTH_MAX`].
     TooDeep,
-    /// Not a quantity; with the text of apimachinery's resource package.
+    /// An invalid quantity. The message is that of apimachinery's resource package.
     Quantity(String),
-    /// Not an RFC 3339 time; with the text of Go's time package, if that is short.
+    /// An invalid RFC 3339 time. The message follows Go's time package.
     Time(String),
-    /// Not a label selector; with the text of apimachinery's labels package.
+    /// An invalid label selector. The message is that of apimachinery's labels package.
     LabelSelector(String),
-    /// Not a field selector; with the text of apimachinery's fields package.
+    /// An invalid field selector. The message is that of apimachinery's fields package.
     FieldSelector(String),
     /// Protobuf bytes that do not fit the table, or a value without a protobuf form. `path` is like
     /// `spec.containers[0].name`.

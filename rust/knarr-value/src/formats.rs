@@ -71,7 +71,7 @@ fn is_lower_alnum(b: u8) -> bool {
     b.is_ascii_lowercase() || b.is_ascii_digit()
 }
 
-/// The first and last character match `edge`, the others `edge` or `inner`; not empty.
+/// Whether the text starts and ends with an `edge` character, and has only `edge` or `inner` characters between.
 fn has_edges(text: &[u8], edge: fn(u8) -> bool, inner: &[u8]) -> bool {
     match (text.first(), text.last()) {
         (Some(first), Some(last)) => edge(*first) && edge(*last) && text.iter().all(|b| edge(*b) || inner.contains(b)),
@@ -172,7 +172,7 @@ fn wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
     out
 }
 
-/// A label key, a resource name, a finalizer: a name, optionally preceded by a subdomain and a slash.
+/// Validates `[subdomain/]name`, the format of label keys, resource names and finalizers.
 pub fn qualified_name(value: &str) -> Vec<String> {
     const MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
     const EXAMPLES: &[&str] = &["MyName", "my.name", "123-abc"];
@@ -332,7 +332,7 @@ pub fn percent(value: &str) -> Vec<String> {
     )]
 }
 
-/// A name that is valid between slashes of a URL (RBAC's names).
+/// Validates a name that must be usable as a URL path segment, such as an RBAC role's name.
 pub fn path_segment(value: &str) -> Vec<String> {
     if value == "." || value == ".." {
         return vec![format!("may not be '{value}'")];
@@ -340,7 +340,7 @@ pub fn path_segment(value: &str) -> Vec<String> {
     ["/", "%"].iter().filter(|bad| value.contains(**bad)).map(|bad| format!("may not contain '{bad}'")).collect()
 }
 
-/// An address as in Go's old parser, which allowed leading zeros. `None`: invalid.
+/// Parses an IP address like Go's old parser, which allowed leading zeros.
 pub fn parse_ip_sloppy(value: &str) -> Option<std::net::IpAddr> {
     if let Ok(ip) = value.parse() {
         return Some(ip);
@@ -363,7 +363,7 @@ fn ip_sloppy(value: &str) -> Vec<String> {
     if parse_ip_sloppy(value).is_some() { Vec::new() } else { vec![NOT_AN_IP.into()] }
 }
 
-/// Go prints an IPv4-mapped address as IPv4.
+/// Formats an IP address like Go, which prints an IPv4-mapped address as IPv4.
 pub fn canonical_ip(ip: std::net::IpAddr) -> String {
     match ip {
         std::net::IpAddr::V6(v6) => match v6.to_ipv4_mapped() {
@@ -403,7 +403,7 @@ fn cidr(value: &str) -> Vec<String> {
     if good { Vec::new() } else { vec!["must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)".into()] }
 }
 
-/// A network in canonical form: its address is the first one, without superfluous zeros or bits.
+/// Validates that a CIDR is in canonical form, without leading zeros or host bits.
 pub fn cidr_strict(value: &str) -> Vec<String> {
     let sloppy = cidr(value);
     let Some((address, bits)) = value.split_once('/').filter(|_| sloppy.is_empty()) else { return sloppy };
@@ -479,7 +479,7 @@ fn sysctl(value: &str) -> Vec<String> {
     out
 }
 
-/// The form in which a prefix for generated names is checked: a trailing dash is allowed, because a letter will follow.
+/// Replaces the trailing dash of a `generateName` prefix, so that the prefix can be validated as a name.
 pub fn mask_trailing_dash(name: &str) -> std::borrow::Cow<'_, str> {
     if name.len() > 1 && name.ends_with('-') && name.is_char_boundary(name.len() - 2) {
         std::borrow::Cow::Owned(format!("{}a", &name[..name.len() - 2]))

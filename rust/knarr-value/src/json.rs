@@ -23,8 +23,8 @@ const STORED_DEPTH_MAX: usize = 2 * DEPTH_MAX + 8;
 /// The maximum number of reported duplicates, as in sigs.k8s.io/json.
 pub const DUPLICATES_MAX: usize = 100;
 
-/// The paths of a document's duplicate keys, each once. The work is limited, because a short duplicate may have a long
-/// path.
+/// Collects the distinct paths of a document's duplicate keys. Their total size is limited, because a short key may
+/// have a long path.
 #[derive(Default)]
 pub(crate) struct Duplicates {
     pub paths: Vec<String>,
@@ -57,7 +57,7 @@ pub struct Document {
 }
 
 impl Document {
-    /// The strict errors of the document in Kubernetes' words: `duplicate field "spec.replicas"`.
+    /// The errors of strict decoding, with Kubernetes' messages: `duplicate field "spec.replicas"`.
     pub fn strict_errors(&self) -> impl Iterator<Item = String> {
         self.duplicates.iter().map(|path| format!("duplicate field {}", crate::error::quote(path)))
     }

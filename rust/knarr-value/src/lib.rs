@@ -1,4 +1,4 @@
-//! The type that objects have while they are processed, and the codecs that read and write it.
+//! The in-memory representation of API objects, and the codecs that read and write it.
 //!
 //! Knows: [`Value`] and [`Map`], the codecs JSON, YAML and protobuf, Kubernetes' quantities and times, label and field
 //! selectors, the type table that defines protobuf encoding and canonical order, and the stored form of an object

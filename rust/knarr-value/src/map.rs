@@ -29,8 +29,8 @@ struct Large {
     index: HashTable<u32>,
 }
 
-/// The seed is fixed, so that runs are reproducible. An attacker could search for collisions offline. These only cost
-/// time, because keys are compared in full, and the size of a request limits them.
+/// Hashes a key with a fixed seed, so that runs are reproducible. An attacker could precompute collisions, but they
+/// only cost time: keys are compared in full, and the request size limits their number.
 fn hash(key: &str) -> u64 {
     FixedState::with_seed(0x6b6e_6172_7221).hash_one(key)
 }
@@ -152,7 +152,7 @@ impl Map {
         }
     }
 
-    /// The value of a key; if it was absent, it is appended as `Null`.
+    /// Returns a key's value for modification, first inserting `Null` if the key is missing.
     pub fn entry(&mut self, key: &str) -> &mut Value {
         let p = match self.position(key) {
             Some(p) => p,

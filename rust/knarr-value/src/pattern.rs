@@ -1,7 +1,7 @@
 //! [`Pattern`]: a regular expression in Go's syntax, as in the schemas of custom kinds.
 //!
 //! Go and the crate `regex` share most of their syntax. [`translate`] rewrites the rest: Go's `\d`, `\w`, `\s` and `\b`
-//! are ASCII only, its character classes have no set operations, and a brace that starts no repetition is itself.
+//! are ASCII only, its character classes have no set operations, and a brace outside a repetition is literal.
 
 use std::sync::OnceLock;
 
@@ -9,8 +9,8 @@ use regex::{Regex, RegexBuilder};
 
 use crate::Str;
 
-/// The memory for a pattern of a schema or policy. A Unicode class takes about 50 KB for each repetition, and Go allows
-/// 1,000 of them.
+/// The memory limit of a compiled pattern in a schema or policy. A Unicode class takes about 50 KB per repetition, and
+/// Go allows 1,000 repetitions.
 pub const COMPILED_BYTES_MAX: usize = 64 << 20;
 
 /// A pattern that is compiled when it is first used.
@@ -30,7 +30,7 @@ impl Pattern {
         &self.text
     }
 
-    /// Whether a part of `text` matches. An invalid pattern matches nothing; [`compile`] finds it beforehand.
+    /// Whether any part of `text` matches. An invalid pattern matches nothing, so validate it with [`compile`].
     pub fn is_match(&self, text: &str) -> bool {
         let regex = self.regex.get_or_init(|| compile(&self.text, COMPILED_BYTES_MAX).ok());
         regex.as_ref().is_some_and(|regex| regex.is_match(text))
@@ -51,7 +51,7 @@ pub fn syntax_error(pattern: &str) -> Option<String> {
     }
     let translated = translate(pattern);
     let regex::Error::Syntax(why) = RegexBuilder::new(&translated).size_limit(0).build().err()? else { return None };
-    // The second line repeats the pattern, the third one marks the fault.
+    // In the `regex` crate's message, line 2 repeats the pattern and line 3 marks the error with carets.
     let marks = why.lines().nth(2).unwrap_or_default();
     let marked = || {
         let (begin, length) = (marks.find('^').unwrap_or(4), marks.matches('^').count());
@@ -135,7 +135,7 @@ fn go_only_error(pattern: &str) -> Option<String> {
     None
 }
 
-/// A pattern in the syntax of the crate `regex`.
+/// Translates a pattern from Go's syntax to that of the `regex` crate.
 pub fn translate(pattern: &str) -> String {
     let chars: Vec<char> = pattern.chars().collect();
     let mut out = String::with_capacity(pattern.len() + 16);
@@ -148,7 +148,7 @@ pub fn translate(pattern: &str) -> String {
                 is_class = chars.get(at).is_some_and(|next| "dDwWsSpP".contains(*next));
                 at = translate_escape(&chars, at, in_class, &mut out);
             }
-            // No range begins at a class, as in `[\w-.]`.
+            // A dash after a class such as `\w` is literal, not a range: `[\w-.]`.
             '-' if in_class && follows_class && chars.get(at) != Some(&'-') => out.push_str("\\-"),
             '[' if in_class => match named_class_len(&chars[at..]) {
                 Some(length) => {
@@ -192,7 +192,7 @@ pub fn translate(pattern: &str) -> String {
     out
 }
 
-/// The length of `:alpha:]` after a bracket.
+/// Returns the length of a named class such as `[:alpha:]`, without its opening bracket.
 fn named_class_len(rest: &[char]) -> Option<usize> {
     let name = rest.strip_prefix(&[':'])?;
     let length = name.iter().take_while(|c| c.is_ascii_alphabetic() || **c == '^').count();
@@ -207,7 +207,7 @@ fn is_repetition(rest: &[char]) -> bool {
     !least.is_empty() && rest.first() == Some(&'}')
 }
 
-/// Writes what follows a backslash; returns the position after it.
+/// Translates the escape after a backslash, and returns the position after the escape.
 fn translate_escape(chars: &[char], at: usize, in_class: bool, out: &mut String) -> usize {
     let Some(&c) = chars.get(at) else {
         out.push('\\');

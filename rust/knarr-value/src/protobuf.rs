@@ -32,7 +32,7 @@ pub enum UnknownFields {
     Skip,
 }
 
-/// The protobuf form of a value. `kind` and `apiVersion` belong to the envelope.
+/// Encodes a value as protobuf, without `kind` and `apiVersion`, which belong to the envelope.
 ///
 /// Errors: [`Error::Protobuf`] with the path of a value of the wrong type; fields that the type does not have are
 /// ignored.
@@ -42,8 +42,8 @@ pub fn encode(types: &TypeTable, id: TypeId, value: &Value) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// The canonical value of a message: fields in table order, with the zero values of Go's JSON; without `kind` and
-/// `apiVersion`.
+/// Decodes a message into a canonical value: its fields are in table order and include the zero values that Go's JSON
+/// has. `kind` and `apiVersion` are not included.
 ///
 /// Errors: [`Error::Protobuf`] with the path, also for unknown fields; [`Error::TooDeep`].
 pub fn decode(types: &TypeTable, id: TypeId, bytes: &[u8]) -> Result<Value> {
@@ -65,7 +65,7 @@ pub struct Unknown<'a> {
     pub content_type: &'a str,
 }
 
-/// Parses an envelope. Errors: [`Error::Protobuf`] if it is not one.
+/// Parses an envelope. Fails with [`Error::Protobuf`] if it is malformed.
 pub fn unwrap(bytes: &[u8]) -> Result<Unknown<'_>> {
     let rest = bytes.strip_prefix(MAGIC).ok_or_else(|| wire::wire_error("the message does not begin with k8s\\0"))?;
     let mut unknown = Unknown { api_version: "", kind: "", raw: &[], content_encoding: "", content_type: "" };
@@ -91,7 +91,7 @@ pub fn unwrap(bytes: &[u8]) -> Result<Unknown<'_>> {
     Ok(unknown)
 }
 
-/// The envelope for a message of known length: the bytes before and after it, so that a list need not be copied.
+/// Returns the envelope's bytes before and after a message of `raw_len` bytes, so that a list need not be copied.
 pub fn envelope(api_version: &str, kind: &str, raw_len: usize) -> (Vec<u8>, &'static [u8]) {
     let mut meta = Vec::with_capacity(48);
     wire::put_bytes(&mut meta, 1, api_version.as_bytes());
@@ -105,7 +105,7 @@ pub fn envelope(api_version: &str, kind: &str, raw_len: usize) -> (Vec<u8>, &'st
     (head, &[0x1a, 0, 0x22, 0])
 }
 
-/// A message in its envelope.
+/// Wraps an encoded message in an envelope.
 pub fn wrap(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     let (mut out, tail) = envelope(api_version, kind, raw.len());
     out.extend_from_slice(raw);
@@ -113,8 +113,8 @@ pub fn wrap(api_version: &str, kind: &str, raw: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The beginning of any List message: its ListMeta. `meta`: `{"resourceVersion": .., "continue": ..,
-/// "remainingItemCount": ..}`.
+/// Encodes the ListMeta that starts every List message. `meta` may have `resourceVersion`, `continue` and
+/// `remainingItemCount`.
 ///
 /// Errors: as for [`encode`]; [`Error::Table`] if the table has no ListMeta.
 pub fn list_head(types: &TypeTable, meta: &Value) -> Result<Vec<u8>> {
@@ -125,13 +125,13 @@ pub fn list_head(types: &TypeTable, meta: &Value) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// The bytes before an item of a List message: append these, then the encoded object.
+/// Appends the tag and length of a List item. The caller then appends the encoded object.
 pub fn item_head(item_len: usize, out: &mut Vec<u8>) {
     wire::put_tag(out, 2, wire::LENGTH);
     wire::put_varint(out, item_len as u64);
 }
 
-/// A frame of a watch stream: length (4 bytes, big-endian) and WatchEvent. `kind`: `ADDED`; `object`: in its envelope.
+/// Encodes a WatchEvent after its big-endian u32 length. `kind` is e.g. `ADDED`; `object` includes its envelope.
 pub fn watch_event(kind: &str, object: &[u8]) -> Vec<u8> {
     let mut raw = Vec::with_capacity(object.len() + 8);
     wire::put_bytes(&mut raw, 1, object);

@@ -10,8 +10,8 @@ use std::cmp::Ordering;
 const NANOS: i128 = 1_000_000_000;
 /// Kubernetes' limit for numbers with a binary suffix: 2^63 - 1.
 const BINARY_MAX: i128 = i64::MAX as i128 * NANOS;
-/// The limit at which values saturate, ten thousand million E. This is far more than any counter of bytes or cores
-/// needs, and small enough to add without overflowing an i128.
+/// The limit at which values saturate: 1e28 whole units. That exceeds any count of bytes or cores, and two such values
+/// can be added without overflowing an i128.
 const NANOS_MAX: i128 = 10i128.pow(37);
 
 /// The suffixes with which a quantity is written.
@@ -42,7 +42,7 @@ fn suffix_error() -> Error {
     Error::Quantity("unable to parse quantity's suffix".to_owned())
 }
 
-/// The parts of a text, as in apimachinery's parseQuantityString.
+/// The parts of a quantity string, as in apimachinery's parseQuantityString.
 struct Parts<'a> {
     positive: bool,
     /// Digits before the point, without leading zeros; "0" if there are none left (`m` is 0m, as in Kubernetes).
@@ -80,7 +80,7 @@ fn split_parts(text: &str) -> Result<Parts<'_>> {
     Ok(Parts { positive, num: if num.is_empty() { "0" } else { num }, denom, suffix: rest })
 }
 
-/// (power of 2, power of 10, format) of a suffix.
+/// Parses a suffix into (power of 2, power of 10, format).
 fn parse_suffix(s: &str) -> Result<(u32, i32, Format)> {
     use Format::{BinarySi, DecimalExponent, DecimalSi};
     Ok(match s {
@@ -142,7 +142,7 @@ fn scale(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -> i128 {
     let Some(whole) = whole.checked_mul(1i128 << binary) else { return NANOS_MAX };
     let part = match part.checked_mul(1i128 << binary) {
         Some(p) => p / divisor + i128::from(p % divisor != 0 || rest),
-        // 2^binary <= 2^60 and part < 10^38: drop the lowest digits of both, rounding up.
+        // The product overflows (2^binary <= 2^60, part < 10^38), so scale down part and divisor, rounding up.
         None => {
             let cut = 10i128.pow(19);
             let (p, d) = (part / cut + 1, divisor / cut);
@@ -158,7 +158,7 @@ impl Quantity {
         Quantity { nanos: i128::from(value) * NANOS, format: Format::DecimalSi }
     }
 
-    /// Thousandths, printed with decimal suffixes.
+    /// Creates a quantity from thousandths, such as millicores. It is printed with decimal suffixes.
     pub fn milli(value: i64) -> Self {
         Quantity { nanos: i128::from(value) * (NANOS / 1000), format: Format::DecimalSi }
     }
@@ -195,7 +195,7 @@ impl Quantity {
         self.format
     }
 
-    /// The canonical text: with the largest suffix that avoids a fraction.
+    /// Formats the quantity canonically, with the largest suffix that avoids a fraction.
     pub fn canonical(&self) -> String {
         if self.nanos == 0 {
             return "0".to_owned();
@@ -255,13 +255,12 @@ impl Quantity {
         self.nanos
     }
 
-    /// Whether the amount is whole.
     pub fn is_integer(&self) -> bool {
         self.nanos % NANOS == 0
     }
 
     fn with_nanos(&self, other: &Self, nanos: i128) -> Self {
-        // A zero gets the other's format, as in Kubernetes' Add and Sub.
+        // If `self` is zero, the result takes the format of `other`, as in Kubernetes' Add and Sub.
         Quantity { nanos: saturate(nanos), format: if self.is_zero() { other.format } else { self.format } }
     }
 
@@ -289,8 +288,8 @@ pub fn parse(text: &str) -> Result<Quantity> {
     Quantity::parse(text)
 }
 
-/// The text that an API server returns for a given text: the canonical one, except that its fast path keeps some others
-/// unchanged (`+1Ki`, `1.500`).
+/// Normalizes a quantity string as Kubernetes' API server does. The result is canonical, except for strings that
+/// Kubernetes' fast path keeps unchanged (`+1Ki`, `1.500`).
 pub fn canonicalize(text: &str) -> Result<Str> {
     let text = text.trim();
     let q = Quantity::parse(text)?;

@@ -44,8 +44,8 @@ pub struct Header {
     pub finalizers: bool,
 }
 
-/// 16 bytes for a uid. A UUID in canonical text is stored as its own bytes. Owners may have other uids; those are
-/// stored as a hash that is the same in all processes.
+/// Packs a uid into 16 bytes. A canonical UUID is parsed. Any other string, which an owner reference may have, is
+/// hashed in the same way in every process.
 pub fn uid_bytes(text: &str) -> [u8; 16] {
     fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
         let mut out = [0; 16];
@@ -90,11 +90,11 @@ fn put_text(out: &mut Vec<u8>, text: &str) {
 }
 
 fn encode_offset(n: usize) -> [u8; 4] {
-    // Bodies are limited far below 4 GiB (requests above 3 MiB are refused).
+    // Offsets always fit in 32 bits, because requests above 3 MiB are rejected.
     u32::try_from(n).unwrap_or(u32::MAX).to_le_bytes()
 }
 
-/// Put header and JSON part together.
+/// Encodes a record from its header and JSON part.
 pub fn encode(header: &Header, json: &[u8]) -> Vec<u8> {
     let mut out =
         Vec::with_capacity(FIXED_HEADER_BYTES + 64 * (header.labels.len() + header.fields.len()) + json.len());
@@ -127,7 +127,7 @@ pub fn encode(header: &Header, json: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Borrowed access to a record. Copying it copies only a pointer.
+/// A borrowed view of a record, which is cheap to copy.
 #[derive(Clone, Copy, Debug)]
 pub struct StoredRef<'a> {
     bytes: &'a [u8],
@@ -163,8 +163,8 @@ pub fn decode(bytes: &[u8]) -> Result<StoredRef<'_>> {
     Ok(StoredRef { bytes, version, labels_at, fields_at, owners_at, json_at, hole_at })
 }
 
-/// Pairs of texts, which are read on demand. Ends early at damaged bytes, although the log's checksums detect damage
-/// before that.
+/// An iterator over the key-value pairs of a header. It stops at corrupt bytes, which the log's checksums should
+/// already have caught.
 #[derive(Clone, Debug)]
 pub struct Pairs<'a>(&'a [u8]);
 
@@ -197,8 +197,7 @@ impl<'a> Iterator for Pairs<'a> {
 }
 
 impl<'a> StoredRef<'a> {
-    /// The version of the kind in which the object is stored. Empty: the first version in which the kind was ever
-    /// stored.
+    /// The API version that the object is stored in. Empty means the kind's original storage version.
     pub fn version(&self) -> &'a str {
         self.version
     }
@@ -233,8 +232,8 @@ impl<'a> StoredRef<'a> {
         self.fields().find(|(k, _)| *k == name).map(|(_, v)| v)
     }
 
-    /// The value of a selectable field; empty if the object has none. If an object was stored before its kind could be
-    /// selected by this field, its header has no entry for it, and the value is read from that path.
+    /// Returns the value of a selectable field, or "" if it is unset. If the object was stored before the field became
+    /// selectable, the value is read from the JSON instead of the header.
     pub fn selectable(&self, name: &str) -> Cow<'a, str> {
         if let Some(value) = self.field(name) {
             return value.into();
@@ -253,17 +252,17 @@ impl<'a> StoredRef<'a> {
         owners.iter().copied()
     }
 
-    /// `{"metadata":{...,"resourceVersion":"`
+    /// The JSON before the revision: `{"metadata":{...,"resourceVersion":"`.
     pub fn json_before_hole(&self) -> &'a [u8] {
         &self.bytes[self.json_at..self.hole_at]
     }
 
-    /// `",...}...}`
+    /// The JSON after the revision: `",...}...}`.
     pub fn json_after_hole(&self) -> &'a [u8] {
         &self.bytes[self.hole_at..]
     }
 
-    /// The JSON part with an empty hole. It is equal for two records exactly if the objects' texts are equal.
+    /// The JSON part, with an empty resourceVersion. Comparing it tells whether two objects have the same content.
     pub fn json(&self) -> &'a [u8] {
         &self.bytes[self.json_at..]
     }
@@ -274,7 +273,7 @@ impl<'a> StoredRef<'a> {
         [self.json_before_hole(), revision.as_bytes(), self.json_after_hole()].concat()
     }
 
-    /// [`to_value`].
+    /// Parses the object with `revision` as its resourceVersion, without kind and apiVersion.
     pub fn to_value(&self, revision: impl Display) -> Result<Value> {
         let text = String::from_utf8(self.to_json(revision)).map_err(|_| Error::Stored("not UTF-8"))?;
         json::parse_stored(&text).map_err(|_| Error::Stored("not JSON"))
@@ -301,7 +300,7 @@ fn write_json(value: &Value, out: &mut Vec<u8>) -> u32 {
     let mut hole = 0;
     let empty = crate::Map::new();
     let metadata = value.get("metadata").and_then(Value::as_map).unwrap_or(&empty);
-    // The order of metav1.ObjectMeta: the fields before resourceVersion.
+    // Keep the order of metav1.ObjectMeta, in which these fields precede resourceVersion.
     let before = |k: &str| matches!(k, "name" | "generateName" | "namespace" | "selfLink" | "uid");
     let after_last = metadata.keys().rposition(|k| before(k)).map_or(0, |p| p + 1);
     out.extend_from_slice(b"{\"metadata\":{");
@@ -344,7 +343,7 @@ fn write_json(value: &Value, out: &mut Vec<u8>) -> u32 {
     hole as u32
 }
 
-/// Whether writing `new` over `old` would only add the version.
+/// Whether two records are identical, or differ only in that `new` records its API version.
 pub fn has_same_content(old: &[u8], new: &[u8]) -> bool {
     if old == new {
         return true;
@@ -376,7 +375,7 @@ pub fn from_value(version: &str, value: &Value, selectable: &[(Str, Str)]) -> Ve
     encode(&header, &text)
 }
 
-/// The object of a record, with its revision; without kind and apiVersion.
+/// Decodes a record and parses its object, as [`StoredRef::to_value`] does.
 pub fn to_value(bytes: &[u8], revision: impl Display) -> Result<Value> {
     decode(bytes)?.to_value(revision)
 }

@@ -39,7 +39,7 @@ impl Timestamp {
         Parser { text, at: 0 }.run()
     }
 
-    /// Whether its year in UTC is from 0 to 9999. Otherwise its text cannot be parsed again.
+    /// Whether the UTC year is between 0 and 9999. Other years cannot be parsed back once formatted.
     pub fn is_rfc3339(&self) -> bool {
         (-62_167_219_200..=253_402_300_799).contains(&self.seconds)
     }

@@ -98,13 +98,13 @@ pub struct Field {
     pub number: u32,
     /// OpenAPI's `required`.
     pub required: bool,
-    /// Not a pointer, and omitempty (or omitzero): a zero value is dropped.
+    /// Whether a zero value is dropped: the field is omitempty (or omitzero) and not a pointer.
     pub elide_zero: bool,
     /// A pointer in Go: absent and zero are different.
     pub pointer: bool,
     /// Canonical JSON contains this field even if it was not set: see [`TypeTable::zero`].
     pub always: bool,
-    /// A list with a named Go type (`Verbs`): in protobuf a message with `items`.
+    /// Whether this is a list with a named Go type (`Verbs`), which protobuf wraps in a message with `items`.
     pub wrapped: bool,
     pub list: ListType,
     /// `+listMapKey`, in the given order.
@@ -114,7 +114,7 @@ pub struct Field {
     pub merge_key: Option<Str>,
     /// `+mapType=atomic`, `+structType=atomic`, on the field or on its type.
     pub map_atomic: bool,
-    /// `+default`: the value of a missing associative key (`protocol`: TCP).
+    /// `+default`: the value assumed for a missing list map key, such as TCP for `protocol`.
     pub default: Option<Value>,
 }
 
@@ -140,7 +140,7 @@ impl Field {
     }
 }
 
-/// The fields of a protobuf message, ordered by number. JSON's embedded structs are separate messages there.
+/// One field of a protobuf message. Structs that JSON inlines are nested messages in protobuf.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WireItem {
     /// Index into [`Type::fields`].
@@ -152,17 +152,17 @@ pub enum WireItem {
 /// One API type.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Type {
-    /// `io.k8s.api.core.v1.Pod`.
+    /// The OpenAPI name, such as `io.k8s.api.core.v1.Pod`.
     pub name: Str,
     /// In the order of the Go struct, which is the canonical order of JSON.
     pub fields: Vec<Field>,
-    /// Empty if the type has no protobuf form.
+    /// The protobuf fields, ordered by number. Empty if the type has no protobuf form.
     pub wire: Vec<WireItem>,
     /// `+structType=atomic` or `+mapType=atomic` on the type itself.
     pub atomic: bool,
     /// The kinds that this type has as a top-level object: (group, version, kind).
     pub kinds: Vec<(Str, Str, Str)>,
-    /// The positions in `fields` by name, created by [`Type::index`].
+    /// Maps field names to indexes in `fields`. Built by [`Type::index_fields`].
     positions: HashMap<Str, u32, foldhash::quality::FixedState>,
 }
 
@@ -244,8 +244,8 @@ impl TypeTable {
         Ok(())
     }
 
-    /// This table with more types, which may refer to each other: the i-th of them becomes `TypeId(self.len() + i)`. If
-    /// a name already exists, [`TypeTable::id`] returns the new type.
+    /// Returns a new table with additional types, which may refer to each other. The i-th gets `TypeId(self.len() +
+    /// i)`. A new type shadows an existing type of the same name.
     pub fn extend(self: &Arc<Self>, types: Vec<Type>) -> Result<TypeTable> {
         TypeTable::build(Some(Arc::clone(self)), types)
     }
@@ -258,7 +258,7 @@ impl TypeTable {
         self.len() == 0
     }
 
-    /// The type with a name, `io.k8s.api.core.v1.Pod`.
+    /// Looks up a type by its name, such as `io.k8s.api.core.v1.Pod`.
     pub fn id(&self, name: &str) -> Option<TypeId> {
         self.names.get(name).copied().or_else(|| self.base.as_ref()?.id(name))
     }
@@ -272,7 +272,7 @@ impl TypeTable {
         }
     }
 
-    /// Panics for an id of another table, which is a programming error.
+    /// Returns a type by its id. Panics if the id is not in this table.
     pub fn get(&self, id: TypeId) -> &Type {
         match id.0.checked_sub(self.base_len) {
             Some(i) => &self.types[i as usize],
@@ -291,8 +291,8 @@ impl TypeTable {
         }
     }
 
-    /// The value in canonical JSON of a missing field that is `always` written: `""`, 0, false, null, or a struct with
-    /// its own such fields.
+    /// Returns the zero value that canonical JSON has for a missing `always` field: `""`, 0, false, null, or a struct
+    /// of zero values.
     pub fn zero(&self, field: &Field) -> Value {
         if field.pointer {
             return Value::Null;

@@ -25,7 +25,7 @@ impl Value {
         if let Value::Int(i) = self { Some(*i) } else { None }
     }
 
-    /// The number, possibly rounded.
+    /// Returns any number as a float. Large integers are rounded.
     pub fn as_f64(&self) -> Option<f64> {
         match self {
             Value::Int(i) => Some(*i as f64),
@@ -58,7 +58,7 @@ impl Value {
         matches!(self, Value::Null)
     }
 
-    /// Whether it has at most this many levels of lists and maps.
+    /// Whether lists and maps are nested at most `levels` deep.
     pub fn nests_within(&self, levels: usize) -> bool {
         match self {
             Value::List(items) => levels > 0 && items.iter().all(|item| item.nests_within(levels - 1)),
@@ -67,7 +67,7 @@ impl Value {
         }
     }
 
-    /// Null, "", [] or {}: the values that Go's omitempty drops, except numbers and booleans.
+    /// Whether the value is null, "", [] or {}. Unlike for Go's omitempty, 0 and false are not empty.
     pub fn is_empty(&self) -> bool {
         match self {
             Value::Null => true,
@@ -111,7 +111,7 @@ impl Value {
         self.path(path).and_then(Value::as_str).unwrap_or("")
     }
 
-    /// Sets the value at a path; anything on the way that is not a map is replaced by one.
+    /// Sets the value at a path. Parents that are missing or are not maps become maps.
     pub fn set_path(&mut self, path: &[&str], value: impl Into<Value>) {
         let mut at = self;
         for key in path {
@@ -126,7 +126,7 @@ impl Value {
         self.path_mut(parents)?.as_map_mut()?.remove(last)
     }
 
-    /// This value as a map; anything else is first replaced by an empty one.
+    /// Returns the value as a mutable map, first replacing it with an empty map if it has another type.
     pub fn make_map(&mut self) -> &mut Map {
         if !matches!(self, Value::Map(_)) {
             *self = Value::Map(Map::new());
@@ -190,7 +190,7 @@ impl<T: Into<Value>> From<Option<T>> for Value {
 }
 
 impl<T: Into<Value>> FromIterator<T> for Value {
-    /// A list.
+    /// Collects the items into a `Value::List`.
     fn from_iter<I: IntoIterator<Item = T>>(iter: I) -> Self {
         Value::List(iter.into_iter().map(Into::into).collect())
     }

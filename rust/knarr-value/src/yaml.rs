@@ -19,10 +19,10 @@ use crate::{Document, Error, Value};
 pub use read::Step;
 pub use tree::{Content, Node};
 
-/// Bytes of memory that aliases may copy in any input (a "billion laughs" guard): more than the largest
-/// object needs.
+/// The base memory budget for expanding aliases, which guards against "billion laughs" input. It is more than the
+/// largest object needs.
 pub const COPIED_BYTES_BASE: usize = 8 << 20;
-/// Further bytes for each byte of input, so that one anchor can hold a whole input of small values.
+/// The extra alias budget per input byte. It is enough to alias an entire input of small values.
 pub const COPIED_BYTES_PER_BYTE: usize = 16;
 
 /// Parses all documents of a stream; empty ones are left out (`---` twice, only comments). Duplicate keys are reported

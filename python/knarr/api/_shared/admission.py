@@ -58,7 +58,7 @@ SERVICE = TypeRules("ServiceReference", type=f"{_GROUP}.ServiceReference", defau
 
 
 def configuration(*, mutating: bool) -> Kind:
-    """A list of webhooks: a MutatingWebhookConfiguration or a ValidatingWebhookConfiguration."""
+    """Declare the kind MutatingWebhookConfiguration or ValidatingWebhookConfiguration."""
     name = "MutatingWebhook" if mutating else "ValidatingWebhook"
     webhooks = at("webhooks", at("[*]", apply(name)), unique("name", report="name", skip_empty=True))
     return Kind(
@@ -75,7 +75,6 @@ def configuration(*, mutating: bool) -> Kind:
 
 
 def _webhook(type_: str, *, mutating: bool) -> TypeRules:
-    """One webhook of a configuration."""
     reinvocation: tuple[Node, ...] = (at("reinvocationPolicy", one_of("IfNeeded", "Never")),) if mutating else ()
     selectors = ("namespaceSelector", "objectSelector")
     return TypeRules(

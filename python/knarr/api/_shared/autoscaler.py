@@ -1,4 +1,4 @@
-"""HorizontalPodAutoscalerSpec, as autoscaling/v2 has it: what it scales, by which metrics, how fast."""
+"""HorizontalPodAutoscalerSpec of autoscaling/v2: the scale target, metrics and scaling behavior."""
 
 from __future__ import annotations
 
@@ -26,8 +26,8 @@ from knarr.declare.rules import (
     when,
 )
 
-_PERIOD_MAX = 1800  # seconds of a scaling policy
-_WINDOW_MAX = 3600  # seconds of a stabilization window
+_PERIOD_MAX = 1800  # the longest period of a scaling policy, in seconds
+_WINDOW_MAX = 3600  # the longest stabilization window, in seconds
 _CPU = {
     "type": "Resource",
     "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 80}},
@@ -102,7 +102,7 @@ _SOURCES: dict[str, tuple[Node, ...]] = {
 
 
 def _first_source() -> Node:
-    """The rules for the first source that is set: its description is validated even if the metric's type is another."""
+    """Return a rule that validates the first metric source that is set, even if `type` names another source."""
     rules: tuple[Node, ...] = ()
     for name, of in reversed(_SOURCES.items()):
         rules = (when(is_set(name, pointer=True), at(name, *of), otherwise=rules),)

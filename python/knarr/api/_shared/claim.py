@@ -22,7 +22,7 @@ from knarr.declare.rules import (
 
 
 def _source(*more: Node) -> tuple[Node, ...]:
-    """The data source of a new volume."""
+    """Return the rules for `dataSource` or `dataSourceRef`."""
     return (
         at("name", required()),
         at("kind", required()),
@@ -53,7 +53,7 @@ CLAIM_SPEC = TypeRules(
         at("volumeMode", when(is_set(pointer=True), one_of("Block", "Filesystem"))),
         at("dataSource", when(is_set(pointer=True), *_source())),
         at("dataSourceRef", when(is_set(pointer=True), *_source(at("namespace", text("dns1123Label"))))),
-        # Kubernetes shows the path of the field, which is {} in its messages.
+        # Kubernetes passes the field's path as the invalid value, which its messages print as {}.
         when(
             all_of(_BOTH, is_set("dataSourceRef.namespace")),
             fail("invalid", "may not be specified when dataSourceRef.namespace is specified", value={}),
@@ -66,7 +66,7 @@ CLAIM_SPEC = TypeRules(
     ),
 )
 
-#: For claims and volumes.
+#: Warns about the deprecated storage class annotation on a claim or volume.
 CLASS_ANNOTATION_WARNING = at(
     "metadata.annotations[volume.beta.kubernetes.io/storage-class]",
     forbidden_pointer('deprecated since v1.8; use "storageClassName" attribute instead'),

@@ -1,4 +1,4 @@
-"""`status.conditions` of the kinds whose conditions have Kubernetes' common type."""
+"""The rules for `status.conditions` in kinds that use metav1.Condition."""
 
 from knarr.declare.rules import at, at_most, between, first, one_of, required, text, unique
 

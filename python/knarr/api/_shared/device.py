@@ -33,7 +33,7 @@ _EFFECTS = ("NoExecute", "NoSchedule")
 
 
 def some(path: str, limit: int, *rules: Node, key: str = "") -> Node:
-    """A list with a maximum length; with `key`, its items must have different keys."""
+    """Validate a list of at most `limit` items. If `key` is given, that field must be unique."""
     return at(path, at("[*]", *rules), at_most(limit), *((unique(key, report=key),) if key else ()))
 
 
@@ -42,7 +42,7 @@ REQUESTS = at("requests", at("[*]", native("deviceRequestRef")), at_most(32), un
 
 SELECTORS = some("selectors", 32, at("cel", first(required(pointer=True), at("expression", _EXPRESSION))))
 
-#: Settings that only a driver understands.
+#: Validates opaque, driver-specific configuration.
 CONFIGURATION = at(
     "opaque",
     required(pointer=True),
@@ -67,7 +67,7 @@ TOLERATION = TypeRules(
 
 
 def _count_defaults(type_: str) -> TypeRules:
-    """One device, unless another number or all are requested."""
+    """Default a device request to exactly one device."""
     return TypeRules(
         f"{type_}.default",
         type=f"io.k8s.api.resource.v1.{type_}",

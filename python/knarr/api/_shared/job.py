@@ -25,8 +25,8 @@ from knarr.declare.rules import (
 
 from .pod_spec import POD_TEMPLATE
 
-_INDEXED_MAX = 100_000  # limits of concurrent pods and failed indexes, which keep the status short
-_MANY_COMPLETIONS = 100_000  # above this, a back-off limit per index requires lower limits
+_INDEXED_MAX = 100_000  # limits parallelism and maxFailedIndexes, to keep the status small
+_MANY_COMPLETIONS = 100_000  # above this, Jobs with backoffLimitPerIndex are limited to _MANY_MAX
 _MANY_MAX = 10_000
 
 _MANY = f"when completions are above {_MANY_COMPLETIONS} and used with backoff limit per index"
@@ -131,7 +131,7 @@ JOB_SPEC = TypeRules(
 
 
 def job_warnings(spec: str) -> Node:
-    """Warnings about a JobSpec that is valid but probably a mistake, if it is new or has changed. spec: its path."""
+    """Warn about likely mistakes in a new or changed JobSpec. `spec` is the path of the JobSpec."""
     many = (
         "In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, "
         "Kubernetes might not be able to track completedIndexes when a big number of indexes fail"

@@ -1,4 +1,4 @@
-"""The sources of a PersistentVolume, which the inline volume of a VolumeAttachment has too."""
+"""The volume sources of a PersistentVolume, also used by a VolumeAttachment's inline volume."""
 
 from knarr.declare import TypeRules
 from knarr.declare.json import Nodes
@@ -6,14 +6,14 @@ from knarr.declare.rules import all_of, at, fail, is_set, is_unset, is_value, na
 
 from .volume import AZURE_DISK, GCE_DISK, HOST_PATH, SOURCES, field_defaults, iscsi, secret_ref
 
-#: In the order in which Kubernetes looks for the first one.
+#: The volume sources, in the order in which Kubernetes validates them.
 _ORDER = (
     "hostPath", "gcePersistentDisk", "awsElasticBlockStore", "glusterfs", "flocker", "nfs", "rbd", "quobyte", "cephfs",
     "iscsi", "cinder", "fc", "flexVolume", "azureFile", "vsphereVolume", "photonPersistentDisk", "portworxVolume",
     "azureDisk", "scaleIO", "local", "storageos", "csi",
 )  # fmt: skip
 
-#: Kubernetes does not check `nodeStageSecretRef`.
+#: The CSI secret references to validate. As in Kubernetes, `nodeStageSecretRef` is not checked.
 _CSI_SECRETS = (
     "controllerPublishSecretRef",
     "controllerExpandSecretRef",

@@ -166,7 +166,7 @@ LIFECYCLE = TypeRules(
             when(
                 is_set(pointer=True),
                 when(
-                    # A Container applies Lifecycle, and a PodSpec applies Container.
+                    # `$$$` is the PodSpec: it applies Container, which applies Lifecycle.
                     is_unset("$$$.os.name"),
                     fail("forbidden", "may not be set for containers with empty `spec.os.name`"),
                 ),

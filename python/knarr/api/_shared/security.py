@@ -107,7 +107,7 @@ SECURITY_CONTEXT = TypeRules(
         at("runAsGroup", between(0, MAX_ID)),
         at("procMount", one_of_pointer("Default", "Unmasked")),
         when(
-            # The caller of this type is a Container, whose caller is a PodSpec.
+            # `$$$` is the PodSpec: it applies Container, which applies SecurityContext.
             all_of(
                 is_value("procMount", "Unmasked"),
                 any_of(is_unset("$$$.hostUsers", pointer=True), is_value("$$$.hostUsers", True)),
@@ -160,7 +160,7 @@ def _not_for_windows(*fields: str) -> list[Node]:
 
 
 def in_containers(*rules: Node) -> list[Node]:
-    """Apply rules to the containers of all three lists of a PodSpec."""
+    """Apply rules to every init, main and ephemeral container of a PodSpec."""
     return [at(f"{field}[*]", *rules) for field in ("initContainers", "containers", "ephemeralContainers")]
 
 
@@ -178,7 +178,7 @@ _POD_FIELDS = (
 )
 _CONTAINER_FIELDS = ("allowPrivilegeEscalation", "capabilities", "privileged", "procMount", "readOnlyRootFilesystem")
 
-#: A PodSpec that names its operating system cannot have the fields of the other one.
+#: If `os.name` is set, forbids the fields that only the other operating system supports.
 OPERATING_SYSTEM = TypeRules(
     "PodSpec.os",
     rules=(

@@ -47,7 +47,7 @@ def field_defaults(type_: str, **values: str | bool) -> TypeRules:
     return TypeRules(f"{type_}.default", type=f"io.k8s.api.core.v1.{type_}", defaults=defaults)
 
 
-#: Defaults that a PersistentVolume of the same source has too.
+#: Defaults that pod volumes and PersistentVolumes share.
 HOST_PATH = field_defaults("HostPathVolumeSource", type="")
 AZURE_DISK = field_defaults(
     "AzureDiskVolumeSource", cachingMode="ReadWrite", fsType="ext4", readOnly=False, kind="Shared"
@@ -129,7 +129,7 @@ PROJECTION = TypeRules(
 
 
 def secret_ref(*fields: str) -> Node:
-    """A source's optional `secretRef`, which must have these fields."""
+    """Require these fields in a volume source's `secretRef`, if it is set."""
     return at("secretRef", when(is_set(pointer=True), *(at(field, required()) for field in fields)))
 
 

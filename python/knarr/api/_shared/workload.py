@@ -21,14 +21,12 @@ from knarr.declare.rules import (
     when,
 )
 
-#: The selector of a workload: given, well formed, not empty.
+#: Requires a workload to have a valid, non-empty selector.
 WORKLOAD_SELECTOR: Nodes = (at("selector", required(pointer=True), native("workloadSelector")),)
 
 
 def template_warnings(changed: str) -> Nodes:
-    """Warnings about a template that is valid but probably a mistake, when the workload is created or this part of it
-    changes.
-    """
+    """Warn about likely mistakes in the pod template, on create or when the field at `changed` is updated."""
     return (
         when(
             all_of(updating(), same(changed, f"old:{changed}")), otherwise=[at("spec.template", native("podWarnings"))]
@@ -36,7 +34,7 @@ def template_warnings(changed: str) -> Nodes:
     )
 
 
-#: Warnings for a workload, whose name may be unsuitable for its pods.
+#: Warns about a workload's template, and about a name that is unsuitable for its pods.
 WORKLOAD_WARNINGS: Nodes = (
     when(updating(), otherwise=[native("nameWarning", becomes="Pod names and hostnames")]),
     *template_warnings("spec"),
@@ -54,7 +52,7 @@ COLLISIONS: Node = at(
 
 
 def long_running_template(kind: str) -> Nodes:
-    """A template for pods that always run. kind: Kubernetes' name for it in the error about a deadline."""
+    """Return the rules for a template whose pods always restart. `kind` appears in the deadline error."""
     return (
         at("template", apply("PodTemplateSpec")),
         when(
@@ -69,9 +67,8 @@ def long_running_template(kind: str) -> Nodes:
 
 
 def status_counts(*fields: str, parts: tuple[str, ...], ready: str = "readyReplicas") -> Node:
-    """Numbers of pods in a status: none is negative, `parts` do not exceed `replicas`, and available ones are ready.
-    ready: Kubernetes' name for these in the error.
-    """
+    """Validate the replica counts of a status: `fields` are not negative, `parts` do not exceed `replicas`, and
+    availableReplicas does not exceed readyReplicas. `ready` is how the error message names readyReplicas."""
     return at(
         "status",
         *(at(field, between(0)) for field in fields),
@@ -88,12 +85,12 @@ def status_counts(*fields: str, parts: tuple[str, ...], ready: str = "readyRepli
 
 
 def scale(*, labels: bool = False) -> Subresource:
-    """The scale subresource. labels: the selector is a map of labels."""
+    """Declare the scale subresource. Set `labels` if the selector is a label map, not a LabelSelector."""
     return Subresource("scale", scale=Scale(labels=labels))
 
 
 def template_columns(*more: Column) -> tuple[Column, ...]:
-    """The columns of `-o wide` for the template, and others such as the selector."""
+    """Return the `-o wide` columns for the template's containers and images, followed by `more`."""
     return (
         Column("Containers", "Names of each container in the template.", cell="workload.containers", priority=1),
         Column("Images", "Images referenced by each container in the template.", cell="workload.images", priority=1),
@@ -102,7 +99,7 @@ def template_columns(*more: Column) -> tuple[Column, ...]:
 
 
 def replica_columns(desired: str, current: str, ready: str, selector: Column) -> tuple[Column, ...]:
-    """The columns of kinds that count their pods. desired, current, ready: descriptions."""
+    """Return the columns of a kind with replicas. `desired`, `current` and `ready` are column descriptions."""
     counts = (
         ("Desired", desired, "spec.replicas"),
         ("Current", current, "status.replicas"),

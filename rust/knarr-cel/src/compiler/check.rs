@@ -34,8 +34,8 @@ struct Checker<'a> {
     overloads: Vec<Vec<&'static Overload>>,
 }
 
-/// Checks the tree below `root`. Names of types, and calls such as `sets.contains()`, are only recognized here; their nodes
-/// are replaced. The result is complete if there are no new issues.
+/// Type-checks the tree below `root`, and replaces the nodes that turn out to be type names or qualified calls such as
+/// `sets.contains()`. The result is complete if there are no new issues.
 pub fn check(ast: &mut Ast, root: Id, variables: &[(Str, Type)], issues: &mut Vec<Issue>) -> TypeInfo {
     let n = ast.len();
     let mut checker = Checker {
@@ -75,7 +75,7 @@ impl Checker<'_> {
     }
 
     fn check(&mut self, id: Id) -> Type {
-        // The target of optMap() is used twice.
+        // Check each node only once: optMap() uses its target node twice.
         if let Some(t) = &self.types[id.index()] {
             return t.clone();
         }
@@ -130,7 +130,7 @@ impl Checker<'_> {
         Type::Error
     }
 
-    /// The type of a variable, or of a type's name. A leading dot means the same here, because nothing has a namespace.
+    /// Returns the type of a variable or type name. A leading dot is ignored, because there are no namespaces.
     fn check_ident(&mut self, id: Id, name: &str) -> Option<Type> {
         let plain = name.strip_prefix('.').unwrap_or(name);
         if let Some((name, t)) = self.variables.iter().rev().find(|(n, _)| n == plain).cloned() {
@@ -292,7 +292,7 @@ impl Checker<'_> {
         }
     }
 
-    /// The type of a literal's elements. Mixed ones are refused later (`lint.rs`), except as arguments of format().
+    /// Finds the common type of a literal's elements. `lint.rs` rejects mixed types, except in format() arguments.
     fn join_types(&mut self, joined: Option<Type>, t: Type) -> Type {
         match joined {
             None => t,

@@ -44,7 +44,7 @@ impl Range {
     }
 }
 
-/// A step from a variable to its parts. The first one stands for the variable itself.
+/// One step of a path into a variable. A path starts with `Root`, the variable itself.
 #[derive(Clone, Debug, PartialEq)]
 enum Step {
     Root,
@@ -83,7 +83,7 @@ struct Estimator<'a> {
     entries: Vec<Option<EntrySizes>>,
 }
 
-/// The cost of the expression at `root`. `decl` is what its variables refer to.
+/// Estimates the cost of the expression at `root`. `decl` has the size limits of its variables.
 pub fn estimate(ast: &Ast, root: Id, checked: &TypeInfo, decl: &Decl) -> Range {
     let n = ast.len();
     let mut estimate = Estimator {
@@ -368,7 +368,7 @@ impl Estimator<'_> {
         }
     }
 
-    /// The size of a list's elements.
+    /// The size bounds of each element of a list.
     fn item_size(&self, list: Option<Id>) -> Range {
         let path = list.map_or_else(Vec::new, |list| self.path(list));
         // Only values that are read from a variable have a path.
@@ -416,7 +416,7 @@ impl Estimator<'_> {
         let list = inside.map_or(matches!(self.checked.type_of(fold.range), Type::List(_)), |entries| entries.list);
         let keys = (if list { Step::Indices } else { Step::Keys }, inside.map(|entries| entries.keys));
         let values = (Step::Items, inside.map(|entries| entries.values));
-        // Kubernetes extends the same Go slice twice: unless it is full, the second variable's path overwrites the first one's.
+        // Kubernetes quirk: both paths share a Go slice, so the second overwrites the first unless the slice is full.
         let overwritten = !self.path(fold.range).len().is_power_of_two();
         let variables = match &fold.second {
             Some(second) if overwritten => vec![(&fold.first, (Step::Items, keys.1)), (second, values)],

@@ -25,7 +25,7 @@ impl Linter<'_> {
         self.issues.push(Issue::new(self.ast.offset(id), message));
     }
 
-    /// `mixed` is set inside the arguments of format(), where literals may mix types.
+    /// Lints a subtree. `mixed` is set inside the arguments of format(), where literals may mix types.
     fn visit(&mut self, id: Id, mut mixed: bool) {
         if std::mem::replace(&mut self.seen[id.index()], true) {
             return;
@@ -125,7 +125,7 @@ impl Linter<'_> {
     }
 }
 
-/// Whether the first argument, a constant, is one that the function accepts.
+/// Whether the function accepts this literal as its first argument.
 fn accepts_literal(function: &str, literal: &Literal) -> bool {
     match (function, literal) {
         ("duration" | "timestamp", _) => {

@@ -73,7 +73,7 @@ pub enum Op {
         of: String,
         guard: Guard,
     },
-    /// `a.or(b)`, and `a.orValue(b)` if `value`.
+    /// `a.or(b)`, or `a.orValue(b)` if `value` is set.
     Otherwise {
         sides: Pair,
         value: bool,
@@ -81,7 +81,7 @@ pub enum Op {
     List(Vec<(Op, bool)>),
     Map(Vec<(Op, Op, bool)>),
     Loop(Box<Loop>),
-    /// `target.optMap(variable, body)`; `flat` if the body is optional already.
+    /// `target.optMap(variable, body)`, or `optFlatMap` if `flat` is set.
     Bind {
         sides: Pair,
         flat: bool,
@@ -98,7 +98,6 @@ pub type Binary = for<'a> fn(&Val<'a>, &Val<'a>) -> crate::runtime::val::Result<
 #[derive(Debug)]
 pub struct Loop {
     pub range: Op,
-    /// There is a second variable.
     pub two_variables: bool,
     pub filter: Option<Op>,
     pub body: Op,
@@ -138,7 +137,7 @@ pub fn plan(ast: &Ast, root: Id, checked: &TypeInfo, variables: Vec<Str>) -> Pla
 impl Planner<'_> {
     fn plan(&mut self, id: Id) -> PlanResult {
         Ok(match self.ast.node(id) {
-            // The caller stops if there are issues.
+            // Not expected here: the caller only plans trees without errors.
             Node::Invalid | Node::Message(_) => return Err("the expression has errors".to_owned()),
             Node::Literal(literal) => Op::Constant(literal_value(literal)),
             Node::TypeName(name) => Op::Constant(dispatch::type_value(name)),

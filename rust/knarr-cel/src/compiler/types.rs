@@ -104,7 +104,7 @@ impl Type {
         }
     }
 
-    /// The types inside of this one.
+    /// The type arguments, such as the key and value types of a map.
     fn type_arguments(&self) -> [Option<&Type>; 2] {
         match self {
             Type::List(t) | Type::Optional(t) | Type::Type(Some(t)) => [Some(t), None],
@@ -157,7 +157,7 @@ pub struct Substitution {
     types: BTreeMap<Param, Type>,
     /// The undo log of the current unification.
     undo_log: Vec<(Param, Option<Type>)>,
-    /// The steps of the current unification or substitution.
+    /// The number of type nodes that the current unification or substitution has visited.
     steps: Cell<usize>,
     total_steps: Cell<usize>,
 }

@@ -28,7 +28,7 @@ pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let made = match (function, as_authz_value(target)?, args) {
         ("allowed", AuthzValue::Decision(decision), []) => return Ok(Val::Bool(decision.allowed)),
         ("reason", AuthzValue::Decision(decision), []) => return Ok(Val::text(decision.reason.as_str())),
-        // knarr's authorizer always has an answer.
+        // knarr's authorizer cannot fail, so a decision never has an error.
         ("errored", AuthzValue::Decision(_), []) => return Ok(Val::Bool(false)),
         ("error", AuthzValue::Decision(_), []) => return Ok(Val::text("")),
         ("serviceAccount", AuthzValue::Authorizer(_), [Val::Str(namespace), Val::Str(name)]) => {

@@ -22,10 +22,10 @@ pub struct Decision {
     pub reason: String,
 }
 
-/// The values of this library.
+/// A CEL value of the `authorizer` library: a check that is being built, or its decision.
 #[derive(Clone, Debug)]
 pub enum AuthzValue {
-    /// `authorizer`, perhaps for a service account.
+    /// `authorizer`, or the result of `authorizer.serviceAccount()`.
     Authorizer(Access),
     Path(Access),
     Group(Access),

@@ -5,7 +5,7 @@ use crate::library::{authz, formats, lists, named_formats, net, numbers, printf,
 use crate::runtime::val::{EvalError, LibraryValue, List, Map, OwnedMap, Result, Text, Val, eval_error, no_overload};
 use knarr_value::Quantity;
 
-/// Calls a function with its name and all arguments, the target first.
+/// The implementation of a function. It receives the function's name and all arguments, the target first.
 pub type Function = for<'a> fn(&str, &[Val<'a>]) -> Result<Val<'a>>;
 
 /// Returns the implementation of a function other than an operator.
@@ -154,7 +154,6 @@ fn is_whole(text: &str) -> bool {
     power >= fraction
 }
 
-/// Functions of quantities and versions.
 fn call_quantity_or_semver<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let Some(Val::Library(library)) = args.first() else { return no_overload() };
     let other = match args.get(1) {
@@ -234,7 +233,7 @@ pub fn constant_set(list: &List<'static>) -> Option<OwnedMap<'static>> {
     Some(set)
 }
 
-/// `map.field` for any value.
+/// Evaluates `of.field`. Returns None if there is no such field.
 pub fn select<'a>(of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
     match of {
         Val::Map(map) => Map::find(map, field),

@@ -3,14 +3,14 @@
 use crate::runtime::error::{EvalError, Result, eval_error};
 use knarr_value::time::Timestamp;
 
-/// A time and the offset with which it is written, in seconds.
+/// A timestamp and its original UTC offset in seconds.
 #[derive(Clone, Copy, Debug)]
 pub struct Time {
     pub utc: Timestamp,
     pub offset: i32,
 }
 
-/// A time in RFC 3339.
+/// Parses an RFC 3339 time and keeps its UTC offset.
 pub fn parse_time(text: &str) -> Option<Time> {
     let utc = Timestamp::parse(text).ok()?;
     let offset = match text.len().checked_sub(6).map(|at| text.split_at(at).1.as_bytes()) {
@@ -23,7 +23,7 @@ pub fn parse_time(text: &str) -> Option<Time> {
     Some(Time { utc, offset })
 }
 
-/// The time in RFC 3339, with its own offset and no more digits than needed.
+/// Formats a time with its original UTC offset, without trailing zeros in the fraction.
 pub fn format_rfc3339(time: &Time) -> String {
     let local = Timestamp { seconds: time.utc.seconds + i64::from(time.offset), nanos: 0 }.rfc3339();
     let mut text = local.trim_end_matches('Z').to_owned();

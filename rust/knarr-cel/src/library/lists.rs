@@ -126,7 +126,7 @@ pub fn is_zero(value: &Val<'_>) -> bool {
     }
 }
 
-/// Adds an entry, or all entries of a map, to the map that a macro makes.
+/// Adds an entry to the map that a macro builds. Fails if the key already exists.
 pub fn insert<'a>(map: &mut OwnedMap<'a>, key: Val<'a>, value: Val<'a>) -> Result<()> {
     let shown = key.to_string();
     if map.find(&key).is_some() {

@@ -187,7 +187,7 @@ pub fn masked(ip: &IpAddr, bits: u8) -> IpAddr {
     }
 }
 
-/// The functions of addresses and networks.
+/// Calls an IP or CIDR function by name.
 pub fn call<'a>(function: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     let ip_value = |ip| Val::library(LibraryValue::Ip(ip));
     match (function, args) {

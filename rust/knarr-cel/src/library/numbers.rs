@@ -98,7 +98,7 @@ pub fn negate<'a>(a: &Val<'a>) -> Result<Val<'a>> {
     }
 }
 
-/// `int(x)`, `string(x)` and so on: `to` is the name of the function, and of the type.
+/// Evaluates a conversion such as `int(x)` or `string(x)`. `to` is the name of the target type.
 pub fn convert<'a>(to: &str, value: &Val<'a>) -> Result<Val<'a>> {
     let converted = match (to, value) {
         ("dyn", _)
@@ -175,7 +175,7 @@ pub fn to_string(value: &Val<'_>) -> Result<Option<Arc<str>>> {
     }))
 }
 
-/// A duration in seconds.
+/// Converts nanoseconds to seconds.
 pub fn to_seconds(duration: i64) -> f64 {
     (duration / NANOS_PER_SECOND) as f64 + (duration % NANOS_PER_SECOND) as f64 / 1e9
 }

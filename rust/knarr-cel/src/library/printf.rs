@@ -110,7 +110,7 @@ pub fn format<'a>(format: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     filled.map_or_else(eval_error, |text| Ok(Val::text(text)))
 }
 
-/// The bytes of the arguments that have been formatted.
+/// The total size in bytes of the arguments formatted so far.
 struct OutputSize(usize);
 
 impl OutputSize {
@@ -153,7 +153,7 @@ fn format_argument(clause: Clause, value: &Val<'_>) -> FormatResult<String> {
     })
 }
 
-/// NaN and the infinities may be given as strings, because JSON lacks them.
+/// Reads a float argument. NaN and the infinities may be given as strings, because JSON lacks them.
 fn to_float(clause: Clause, value: &Val<'_>) -> FormatResult<f64> {
     match value {
         Val::Double(d) => Ok(*d),
@@ -203,7 +203,7 @@ fn to_scientific(text: &str) -> String {
     format!("{digits}\u{d7}10{sign}{exponent}")
 }
 
-/// `%s` of anything but a list or map.
+/// Formats any value but a list or map for `%s`.
 fn format_scalar(value: &Val<'_>) -> FormatResult<String> {
     match numbers::to_string(value) {
         Ok(Some(text)) if !matches!(value, Val::Library(_)) => Ok(text.to_string()),

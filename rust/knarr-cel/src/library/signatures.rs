@@ -12,7 +12,7 @@ use std::sync::{Arc, LazyLock};
 /// `compiler/estimate.rs` to types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CostRule {
-    /// 1, whatever the arguments are.
+    /// Costs one unit, regardless of the arguments.
     Unit,
     And,
     Or,
@@ -25,7 +25,7 @@ pub enum CostRule {
     InList,
     IndexList,
     IndexMap,
-    /// startsWith, endsWith.
+    /// The cost of `startsWith` and `endsWith`.
     Affix,
     Contains,
     Matches,
@@ -50,7 +50,7 @@ pub enum CostRule {
     ContainsCidr,
     ContainsCidrString,
     Validate,
-    /// Every element of one list is compared with every one of the other, once or twice.
+    /// Compares all pairs of elements from two lists, in the given number of passes.
     Sets(u64),
     /// An authorization check. The cost limit allows two per expression.
     Authorize,
@@ -308,7 +308,7 @@ const LIBRARY_TYPES: [&str; 11] = [
     "kubernetes.authorization.Decision",
 ];
 
-/// Types that an expression can name: `type(x) == int`.
+/// Resolves a type name in an expression, such as `int` in `type(x) == int`.
 pub fn type_by_name(name: &str) -> Option<Type> {
     Some(match name {
         "google.protobuf.Duration" => Type::Duration,

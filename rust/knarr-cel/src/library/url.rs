@@ -101,7 +101,6 @@ impl Url {
         Ok(())
     }
 
-    /// The host without its port, and the port.
     fn split_host_port(&self) -> (&str, &str) {
         let end = self.host.rfind(']').map_or(0, |end| end + 1);
         let (name, port) = match self.host[end..].rfind(':') {
@@ -146,7 +145,7 @@ impl Url {
     }
 }
 
-/// The scheme before the first colon, if there is one.
+/// Splits off the scheme before the first colon. The scheme is empty if there is none.
 fn split_scheme(text: &str) -> Result<(&str, &str)> {
     for (i, c) in text.char_indices() {
         match c {

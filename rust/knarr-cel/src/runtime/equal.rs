@@ -94,7 +94,7 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
     for (key, value) in a.iter() {
         let found = match b.find_key(&key)? {
             Some(other) => equal(&value?, &other)?,
-            // A declared field that is null does not exist on either side.
+            // A null field of a schema-typed object equals a missing field.
             None => declared && matches!(value, Ok(Val::Null) | Err(_)),
         };
         if !found {
@@ -104,7 +104,7 @@ fn equal_maps(a: &Map<'_>, b: &Map<'_>) -> Result<bool> {
     Ok(true)
 }
 
-/// `value in list`.
+/// Evaluates `value in list`.
 pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
     let declared = list.is_declared();
     let mut wrong = None;
@@ -160,12 +160,12 @@ impl<'a, 'm> ItemIndex<'a, 'm> {
         let hash = self.hash(&item)?;
         self.items.push(item);
         let (items, merge) = (&self.items, self.merge);
-        // Hashing succeeded for all items before.
+        // Rehashing cannot fail: every item was hashed when it was added.
         self.index.insert_unique(hash, items.len() - 1, |i| self::hash(&items[*i], merge).unwrap_or_default());
         Ok(())
     }
 
-    /// Returns the position of the last matching item.
+    /// Returns the index of a matching item.
     fn find(&self, item: &Val<'_>) -> Result<Option<usize>> {
         let hash = self.hash(item)?;
         let found = self.index.find(hash, |i| is_same_item(&self.items[*i], item, self.merge).unwrap_or(false));
@@ -190,7 +190,7 @@ fn hash(item: &Val<'_>, merge: &ListType) -> Result<u64> {
     }
 }
 
-/// Equal values have the same hash. Sets may be equal in any order, so the order of items does not count.
+/// Hashes a value recursively. The order of items is ignored, because sets are equal in any order.
 fn hash_deep(value: &Val<'_>) -> u64 {
     match value {
         Val::List(list) => list.iter().flatten().fold(1, |sum, item| sum.wrapping_add(hash_deep(&item))),

@@ -64,7 +64,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         result.and_then(|value| self.memory.count(&value).map(|()| value))
     }
 
-    /// Evaluates a part of a new list or map.
+    /// Evaluates an element of a list or map literal, and charges it to the memory limit.
     fn eval_element(&mut self, op: &'a Op) -> Result<Val<'a>> {
         let value = self.eval(op);
         self.charge_memory(value)
@@ -163,7 +163,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 }
             }
             Op::Equal { sides, negated } => {
-                // Values that cannot be compared are unequal.
+                // For `!=`, values that cannot be compared count as unequal.
                 self.eval_binary(sides, CostRule::Equals, |[a, b]| match equal::equal(a, b) {
                     equal if *negated => Ok(Val::Bool(equal != Ok(true))),
                     equal => equal.map(Val::Bool),
@@ -231,8 +231,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         }
     }
 
-    /// Evaluates the arguments of a call. With at most two, all are evaluated and the call is charged even if one
-    /// fails.
+    /// Evaluates the arguments of a call. If `few` is set and there are at most two arguments, an error does not stop
+    /// the evaluation of the other argument, and still costs one unit.
     fn eval_args(&mut self, ops: &'a [Op], few: bool) -> Result<Vec<Val<'a>>> {
         if !few || ops.len() > 2 {
             return ops.iter().map(|op| self.eval(op)).collect();
@@ -299,7 +299,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok(found)
     }
 
-    /// `of.field`, if it exists.
+    /// Looks up `of.field`. Returns None if there is no such field.
     fn select(&self, of: &Val<'a>, field: &str) -> Result<Option<Val<'a>>> {
         match of {
             Val::Variables => self.host.variable(field).transpose(),
@@ -307,7 +307,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         }
     }
 
-    /// `of[at]`, if it exists.
+    /// Looks up `of[at]`. Returns None if there is no such element.
     fn find(&self, of: &Val<'a>, at: &Val<'a>) -> Result<Option<Val<'a>>> {
         match (of, at) {
             (Val::Variables, Val::Str(name)) => self.select(of, name),
@@ -315,7 +315,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         }
     }
 
-    /// A field as an optional value.
+    /// Looks up a field and wraps the result in a CEL optional.
     fn optional_field(&self, of: Option<&Val<'a>>, field: &str) -> Result<Val<'a>> {
         let found = of.map_or(Ok(None), |of| self.select(of, field))?;
         Ok(Val::Optional(found.map(Into::into)))
@@ -326,7 +326,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok(Val::Optional(found.map(Into::into)))
     }
 
-    /// Evaluates the operand of a selection. Unless it is a lookup itself, a new lookup is charged.
+    /// Evaluates `a` in `a.b` or `a[b]`. Charges one extra unit unless `a` is a lookup or a conditional.
     fn eval_operand(&mut self, op: &'a Op) -> Result<Val<'a>> {
         let value = self.eval(op)?;
         if !op.is_lookup() && !matches!(op, Op::If(_)) {
@@ -418,7 +418,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
 
 /// Checks that dynamically typed arguments match one of the overloads.
 fn check_overloads(name: &str, guard: &[&Overload], args: &[Val<'_>]) -> Result<()> {
-    // These functions do not look at the types first.
+    // These three functions skip the overload check and report wrong types themselves.
     if guard.is_empty() || matches!(name, "startsWith" | "endsWith" | "contains") {
         return Ok(());
     }

@@ -20,7 +20,7 @@ pub fn check_string_size(bytes: usize) -> Result<()> {
 pub struct Memory(usize);
 
 impl Memory {
-    /// Counts a new value, or a new part of one. Borrowed data counts as one item. Errors: a limit is exceeded.
+    /// Charges a new value or element, and fails if a limit is exceeded. Borrowed data counts as one item.
     #[inline]
     pub fn count(&mut self, value: &Val<'_>) -> Result<()> {
         if matches!(value, Val::Bool(_)) { Ok(()) } else { self.count_value(value, 0) }

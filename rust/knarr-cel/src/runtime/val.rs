@@ -85,7 +85,7 @@ impl<'a> Val<'a> {
         Val::Library(Arc::new(value))
     }
 
-    /// The value of some JSON that has the declared type.
+    /// Converts JSON to a CEL value of the declared type.
     pub fn read(json: &'a Value, decl: &'a Decl) -> Result<Self> {
         Ok(match (&decl.kind, json) {
             (Kind::Dynamic, _) => Val::dynamic(json),
@@ -119,7 +119,7 @@ impl<'a> Val<'a> {
         })
     }
 
-    /// The value of some JSON without a schema.
+    /// Converts JSON without a schema to a CEL value.
     pub fn dynamic(json: &'a Value) -> Self {
         match json {
             Value::Null => Val::Null,
@@ -132,7 +132,7 @@ impl<'a> Val<'a> {
         }
     }
 
-    /// Whether it is a list or map that a schema declares.
+    /// Whether the value is a list or map whose type comes from a schema.
     pub fn is_declared(&self) -> bool {
         match self {
             Val::List(list) => list.is_declared(),
@@ -224,7 +224,7 @@ fn parse_formatted<'a>(text: &str, kind: &Kind) -> Result<Val<'a>> {
     value.map_or_else(|| eval_error(format!("Invalid {name} {text}")), Ok)
 }
 
-/// Go's shortest text of a number, `%g`.
+/// Formats a float like Go's `%g`, with as few digits as possible.
 pub fn go_float(value: f64) -> String {
     if value.is_nan() {
         return "NaN".to_owned();
@@ -301,7 +301,7 @@ impl<'a> List<'a> {
         (0..self.len()).filter_map(|i| self.get(i))
     }
 
-    /// How the list is compared and added, if it comes from declared data.
+    /// The `x-kubernetes-list-type` and the declaration of a schema-typed list.
     pub fn list_type(&self) -> Option<(&'a ListType, &'a Decl)> {
         match self {
             List::Json(_, decl) | List::Owned(_, Some(decl)) => match &decl.kind {
@@ -315,7 +315,7 @@ impl<'a> List<'a> {
 
 #[derive(Clone, Debug)]
 pub enum Map<'a> {
-    /// A declared map or object.
+    /// A JSON map or object, with its type declaration.
     Json(&'a JsonMap, &'a Decl),
     Own(Arc<OwnedMap<'a>>),
 }
@@ -336,7 +336,7 @@ impl<'a> Map<'a> {
         self.len() == 0
     }
 
-    /// A field or entry. An object's null fields do not exist.
+    /// Looks up a field or entry. A null field of an object counts as missing.
     pub fn find(&self, key: &str) -> Result<Option<Val<'a>>> {
         match self {
             Map::Json(map, decl) => {
@@ -401,7 +401,7 @@ impl<'a> OwnedMap<'a> {
         self.position(key).map(|i| &self.entries[i].1)
     }
 
-    /// Sets an entry; false if it existed.
+    /// Inserts or replaces an entry. Returns whether the key is new.
     pub fn set(&mut self, key: Val<'a>, value: Val<'a>) -> bool {
         if let Some(i) = self.position(&key) {
             self.entries[i].1 = value;
@@ -422,14 +422,14 @@ impl<'a> From<OwnedMap<'a>> for Val<'a> {
     }
 }
 
-/// Numbers of different types that are equal have the same hash.
+/// Hashes a scalar. Equal numbers have the same hash even if their types differ.
 pub fn hash_scalar(value: &Val<'_>) -> u64 {
     let state = FixedState::with_seed(0);
     match value {
         Val::Bool(b) => state.hash_one(b),
         Val::Int(i) => state.hash_one((*i as f64).to_bits()),
         Val::Uint(u) => state.hash_one((*u as f64).to_bits()),
-        // -0.0 equals 0.0.
+        // Adding 0.0 turns -0.0 into 0.0, so both have the same hash.
         Val::Double(d) => state.hash_one((*d + 0.0).to_bits()),
         Val::Str(s) | Val::Type(s) => state.hash_one::<&str>(s),
         _ => 0,

@@ -46,10 +46,10 @@ pub enum Node {
         target: Option<Id>,
         args: Vec<Id>,
     },
-    /// Elements with a `?` in front are left out if they have no value.
+    /// A list literal. Elements marked with `?` are left out if they have no value.
     List(Vec<Element>),
     Map(Vec<Entry>),
-    /// `name{...}`: no such type can be constructed in Kubernetes' rules, but the name is needed for the error.
+    /// A message literal, `name{...}`. Kubernetes allows none, so only the name is kept, for the error.
     Message(Str),
     Fold(Box<Fold>),
 }
@@ -100,7 +100,7 @@ pub enum Form {
         filter: Option<Id>,
         value: Id,
     },
-    /// A map with the keys of the range.
+    /// Builds a map with the same keys as the range, and new values.
     Map {
         filter: Option<Id>,
         value: Id,
@@ -110,7 +110,7 @@ pub enum Form {
         filter: Option<Id>,
         value: Id,
     },
-    /// No loop: `result` is evaluated with the accumulator as a variable, which it may not use.
+    /// Binds a variable for `result` without looping. `used` says whether `result` reads the variable.
     Bind {
         used: bool,
     },
@@ -155,7 +155,7 @@ impl Ast {
         self.add(at, Node::Call { function: function.into(), target: None, args: args.to_vec() })
     }
 
-    /// `a.b.c` as one name, if it consists of names only.
+    /// Returns the dotted name `a.b.c`, if the node is only an identifier with field selections.
     pub fn qualified_name(&self, id: Id) -> Option<String> {
         match self.node(id) {
             Node::Ident(name) => Some(name.to_string()),
@@ -179,7 +179,7 @@ impl Ast {
         selected.collect()
     }
 
-    /// Whether a variable's name occurs in the part of the source that was read between two nodes.
+    /// Whether the identifier `name` occurs in the nodes after `first`, up to and including `last`.
     pub fn mentions_between(&self, name: &str, first: Id, last: Id) -> bool {
         let part = self.nodes.get(first.index() + 1..=last.index()).unwrap_or_default();
         part.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
@@ -187,7 +187,7 @@ impl Ast {
 
     /// Whether the tree is within [`HEIGHT_MAX`]; adds an issue if not.
     pub fn check_height(&self, root: Id, issues: &mut Vec<Issue>) -> bool {
-        // A node is added after its children.
+        // One pass is enough, because every node comes after its children.
         let mut heights: Vec<usize> = Vec::with_capacity(self.len());
         for id in 0..=root.0 {
             heights.push(1 + self.children(Id(id)).iter().map(|child| heights[child.index()]).max().unwrap_or(0));

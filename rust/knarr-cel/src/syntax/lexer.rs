@@ -25,7 +25,7 @@ pub struct Token {
     pub end: usize,
 }
 
-/// Each symbol is listed before its prefixes.
+/// Operators and punctuation. `<=` comes before `<`, and so on, so that the longest symbol matches.
 const SYMBOLS: [&str; 23] = [
     "==", "!=", "<=", ">=", "&&", "||", "<", ">", "[", "]", "{", "}", "(", ")", ".", ",", "-", "!", "?", ":", "+", "*",
     "/",
@@ -121,7 +121,7 @@ impl Lexer<'_> {
         });
         match sign {
             Some(sign) => Ok((Kind::Symbol(sign), self.at + sign.len())),
-            // One half of `==`, `&&` or `||`.
+            // After a single `=`, `&` or `|`, the offending character is the next one.
             None => Err(self.at + usize::from(matches!(first, '=' | '&' | '|'))),
         }
     }

@@ -42,7 +42,7 @@ fn variable_name(ast: &Ast, arg: Id, otherwise: &str) -> Result<Str, Issue> {
     }
 }
 
-/// Macros with one variable: the element, or the key of a map.
+/// Expands a macro with one variable: a list's element or a map's key.
 fn expand_one_variable(ast: &mut Ast, at: u32, function: &str, range: Id, first: Id, args: &[Id]) -> Result<Id, Issue> {
     let otherwise = if matches!(function, "map" | "filter") {
         "argument is not an identifier"
@@ -61,7 +61,7 @@ fn expand_one_variable(ast: &mut Ast, at: u32, function: &str, range: Id, first:
     Ok(build_fold(ast, at, range, name, None, form))
 }
 
-/// Macros with two variables: index and element, or key and value.
+/// Expands a macro with two variables: index and element, or key and value.
 fn expand_two_variables(ast: &mut Ast, at: u32, function: &str, range: Id, args: &[Id]) -> Result<Id, Issue> {
     let first = variable_name(ast, args[0], "argument must be a simple name")?;
     let second = variable_name(ast, args[1], "argument must be a simple name")?;

@@ -55,7 +55,7 @@ struct Parser<'a> {
     ast: Ast,
     issues: &'a mut Vec<Issue>,
     depth: [usize; 4],
-    /// Brackets that are not closed yet.
+    /// The number of brackets that are still open.
     open: usize,
     /// Set from a syntax error until the next matched token. Follow-up errors are suppressed meanwhile.
     recovering: bool,
@@ -149,7 +149,7 @@ impl Parser<'_> {
         Ok(parsed)
     }
 
-    /// `a || b ? c : d`
+    /// Parses a whole expression, which may be a conditional: `a || b ? c : d`.
     fn parse_expr(&mut self) -> ParseResult {
         self.parse_nested(Rule::Expr, |p| {
             let condition = p.parse_or()?;
@@ -165,7 +165,7 @@ impl Parser<'_> {
         self.parse_logical("||", "_||_", |p| p.parse_logical("&&", "_&&_", Self::parse_relation))
     }
 
-    /// A chain of the same logical operator is one call.
+    /// Parses a chain of `&&` or of `||` into a single call.
     fn parse_logical(
         &mut self,
         sign: &str,
@@ -212,7 +212,7 @@ impl Parser<'_> {
         })
     }
 
-    /// `!a`, `-a`. A minus before a number belongs to the number.
+    /// Parses `!a` or `-a`. A minus before a number is part of the literal.
     fn parse_unary(&mut self) -> ParseResult {
         for (sign, function) in [("!", "!_"), ("-", "-_")] {
             if !self.is_at(sign) || self.at_number() {
@@ -269,7 +269,7 @@ impl Parser<'_> {
         })
     }
 
-    /// `.name`, `.?name` or `.name(args)`.
+    /// Parses `.name`, `.?name` or `.name(args)`.
     fn parse_field(&mut self, at: u32, operand: Id) -> ParseResult {
         let optional = self.take("?").is_some();
         let token = self.token();
@@ -294,7 +294,7 @@ impl Parser<'_> {
         Ok(self.ast.add(at, Node::Select { operand, field: name.into(), test: false }))
     }
 
-    /// The arguments after an opening parenthesis.
+    /// Parses the arguments after an opening parenthesis.
     fn parse_args(&mut self) -> Result<Vec<Id>, Abort> {
         let mut args = Vec::new();
         if self.take(")").is_some() {
@@ -383,7 +383,7 @@ impl Parser<'_> {
         Kind::Symbol(if close == "]" { "]" } else { "}" })
     }
 
-    /// A variable, a call, or a message: `a`, `a(b)`, `a.b{c: d}`.
+    /// Parses a variable, a call or a message: `a`, `a(b)`, `a.b{c: d}`.
     fn parse_name(&mut self, at: u32, dot: &str) -> ParseResult {
         let mut after = 1;
         while self.peek_after(after) == Kind::Symbol(".") && self.peek_after(after + 1) == Kind::Ident {
@@ -395,7 +395,7 @@ impl Parser<'_> {
         let token = self.advance();
         let name = self.text(token);
         if RESERVED.contains(&name.as_str()) {
-            // Errors in the arguments of such a call are not reported.
+            // Consume the arguments, if any, so that parsing can continue after the call.
             if self.take("(").is_some() {
                 self.parse_args()?;
             }

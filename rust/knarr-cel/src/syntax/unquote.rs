@@ -1,4 +1,4 @@
-//! The value of a quoted string or bytes literal, without its quotes and escape sequences.
+//! Decodes string and bytes literals: removes the quotes and resolves escape sequences.
 
 type Result<T> = std::result::Result<T, &'static str>;
 
@@ -6,7 +6,7 @@ pub fn string(literal: &str) -> Result<String> {
     String::from_utf8(unquote(literal, false)?).map_err(|_| "unable to unescape string")
 }
 
-/// `\xff` and `\377` are bytes here, and code points in a string.
+/// Decodes a bytes literal. `\xff` and `\377` are single bytes here, but code points in a string literal.
 pub fn bytes(literal: &str) -> Result<Vec<u8>> {
     unquote(literal, true)
 }

@@ -5,7 +5,7 @@ use crate::map::SMALL_MAX;
 use crate::{Error, Map, Str, Value};
 use std::borrow::Cow;
 
-/// Bytes that end the plain part of a string: quote, backslash, control characters.
+/// Bytes that end a run of unescaped characters in a string: quote, backslash, control characters.
 const STOPS: [bool; 256] = {
     let mut table = [false; 256];
     let mut i = 0;
@@ -32,17 +32,17 @@ fn stop_mask(word: u64) -> u64 {
 /// The number of slots allocated at a time. Most documents need no more.
 const SLOTS: usize = 32;
 
-/// A value whose container is still open, with its key if that is an object.
+/// A parsed value of an unfinished array or object. The key is empty for an array item.
 type Slot = (Str, Value);
 
-/// A slot that is not in use. Most values are strings, so it has one that can be written in place.
+/// An unused slot. It holds an empty string to be filled in place, because most values are strings.
 const EMPTY: Slot = (Str::const_new(""), Value::Str(Str::const_new("")));
 
-/// Longer strings are not stored inline.
+/// The maximum length in bytes of a string that is stored inline.
 const INLINE_MAX: usize = size_of::<Str>();
 
-/// Writes into an empty string. A short text is copied right to its place: copying a string that was just written
-/// stalls the processor.
+/// Fills an empty string. Short text is written in place, because moving a string that was just written stalls the
+/// processor.
 #[inline]
 fn write(empty: &mut Str, text: &str) {
     if text.len() <= INLINE_MAX {
@@ -104,9 +104,9 @@ pub(super) struct Reader<'t> {
     depth: usize,
     depth_max: usize,
     duplicates: Duplicates,
-    /// The values of all open containers, one after the other, then empty slots. A value is written directly into its
-    /// slot, because copying something that was just written stalls the processor. When its container ends, it takes
-    /// its values from here with one allocation of the right size.
+    /// A stack with the values of all open containers, followed by empty slots. Values are written in place, because
+    /// moving freshly written data stalls the processor. A finished container collects its values with one allocation
+    /// of the right size.
     slots: Vec<Slot>,
     /// The number of slots in use.
     used: usize,
@@ -164,7 +164,7 @@ impl<'t> Reader<'t> {
         self.bytes.get(self.at).copied()
     }
 
-    /// Go's text for the current character, or for the end of the input.
+    /// Builds Go's error for an unexpected character, or for an unexpected end of input.
     #[cold]
     fn unexpected(&self, context: &str) -> Box<Error> {
         let message = match self.peek() {
@@ -360,7 +360,7 @@ impl<'t> Reader<'t> {
         Ok(Cow::Borrowed(&self.text[start..self.at - 1]))
     }
 
-    /// Parses the rest of a string that began at `start` and is plain up to here.
+    /// Parses the rest of a string from its first escape. The string began at `start`.
     fn read_escaped_string(&mut self, start: usize) -> Result<Cow<'t, str>> {
         let mut out = String::from(&self.text[start..self.at]);
         loop {
@@ -381,7 +381,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Skips the plain part of a string, eight bytes at a time if possible.
+    /// Skips to the next byte in [`STOPS`], eight bytes at a time if possible.
     #[inline]
     fn skip_plain(&mut self) {
         let rest = &self.bytes[self.at..];
@@ -418,7 +418,7 @@ impl<'t> Reader<'t> {
         Ok(c)
     }
 
-    /// The four digits after `\u`, and the escape of a low surrogate if the first one is a high one.
+    /// Parses the four hex digits after `\u`, and the second half of a surrogate pair.
     fn read_unicode(&mut self) -> Result<char> {
         let first = self.read_hex4()?;
         if !(0xd800..0xdc00).contains(&first) {
@@ -508,7 +508,7 @@ impl<'t> Reader<'t> {
     }
 }
 
-/// Go's quoteChar.
+/// Quotes a byte for an error message, like Go's quoteChar.
 fn quote_char(b: u8) -> String {
     match b {
         b'\'' => r"'\''".to_owned(),

@@ -1,4 +1,4 @@
-//! The writer.
+//! Writes JSON exactly like Go's encoding/json.
 
 use crate::Value;
 

@@ -42,7 +42,7 @@ impl Decoder<'_> {
         self.decode_fields(t, &t.wire, bytes, &mut slots, &mut set)?;
         let mut map = Map::with_capacity(set.iter().filter(|s| **s).count());
         for ((f, v), set) in t.fields.iter().zip(slots).zip(set) {
-            // A zero value that omitempty drops; `items: []` of a pointer or a required list is kept.
+            // Drop zero values as omitempty does. An empty list is kept if it is a pointer or required.
             if set && !(f.elide_zero && !f.pointer && v.is_zero()) {
                 map.insert(f.name.clone(), sort_map_keys(f, v));
             } else if f.always {
@@ -137,7 +137,7 @@ impl Decoder<'_> {
                 if !f.is_finite() {
                     return Err(wire::wire_error("a number that JSON cannot say"));
                 }
-                // 2.0 is written as 2 in JSON, and parsed again as an integer.
+                // Return whole numbers as integers, as a round trip through JSON would.
                 if f.fract() == 0.0 && f.abs() < 9e15 { Value::Int(f as i64) } else { Value::Float(f) }
             }
             Shape::Bytes => Value::from(STANDARD.encode(r.read_bytes(kind)?)),
@@ -187,7 +187,7 @@ impl Decoder<'_> {
         })
     }
 
-    /// The contents of a RawExtension: JSON, or an object in its envelope.
+    /// Decodes a RawExtension, which holds JSON or an object in a protobuf envelope.
     fn decode_raw(&mut self, raw: &[u8]) -> Result<Value> {
         if raw.is_empty() {
             return Ok(Value::Null);
@@ -208,7 +208,7 @@ impl Decoder<'_> {
         Ok(Value::Map(map))
     }
 
-    /// JSONSchemaPropsOrBool, OrArray, OrStringArray: whether field 1 or 2 is set determines the type.
+    /// Decodes JSONSchemaPropsOrBool, OrArray or OrStringArray. The field that is set selects the variant.
     fn decode_union(&mut self, shape: &Shape, id: TypeId, bytes: &[u8]) -> Result<Value> {
         let (mut schema, mut other) = (
             None,
@@ -239,7 +239,7 @@ impl Decoder<'_> {
     }
 }
 
-/// Go's JSON has sorted map keys; struct fields are always in order.
+/// Sorts the keys of a map field, as Go's JSON does. Struct fields are already in order.
 fn sort_map_keys(f: &Field, mut v: Value) -> Value {
     if let (Shape::Map(_), Value::Map(map)) = (&f.shape, &mut v)
         && !map.keys().is_sorted()

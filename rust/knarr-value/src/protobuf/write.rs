@@ -58,7 +58,7 @@ fn encode_items(types: &TypeTable, t: &Type, wire: &[WireItem], map: Option<&Map
     Ok(())
 }
 
-/// The value for a missing field that is not a pointer.
+/// Writes the zero value for a missing field that is not a pointer.
 fn encode_absent(types: &TypeTable, f: &Field, out: &mut Vec<u8>) -> Result<()> {
     match &f.shape {
         Shape::List(_) | Shape::Map(_) | Shape::Bytes => Ok(()),

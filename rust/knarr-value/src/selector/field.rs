@@ -58,7 +58,7 @@ impl FieldSelector {
         &self.terms
     }
 
-    /// The same terms with other field names.
+    /// Returns a copy of the selector with each field name mapped through `name`.
     #[must_use]
     pub fn rename_fields(&self, name: impl Fn(&str) -> Str) -> Self {
         let terms = self.terms.iter().map(|term| FieldTerm { field: name(&term.field), ..term.clone() });

@@ -61,11 +61,11 @@ pub enum Operator {
 pub struct Requirement {
     pub key: Str,
     pub operator: Operator,
-    /// Sorted and unique if the selector was text, unchanged if it was an object.
+    /// Sorted and unique if parsed from a string; in the original order if read from a LabelSelector object.
     pub values: Vec<Str>,
 }
 
-/// Go's `%q` for a slice inside field.Invalid: `["a", "b"]` is printed as `["a","b"]`, because it is converted to JSON.
+/// Formats values as JSON, `["a","b"]`, which is how Kubernetes' field.Invalid prints a slice.
 fn format_values(values: &[Str]) -> String {
     let mut out = Vec::new();
     crate::json::write(&values.iter().collect::<Value>(), &mut out);
@@ -73,7 +73,7 @@ fn format_values(values: &[Str]) -> String {
 }
 
 impl Requirement {
-    /// A requirement, validated like labels.NewRequirement. Errors: [`Error::LabelSelector`] with all errors combined.
+    /// Creates a requirement, validated like labels.NewRequirement. [`Error::LabelSelector`] combines all errors.
     pub fn new(key: impl Into<Str>, operator: Operator, values: Vec<Str>) -> Result<Self> {
         use Operator::{DoesNotExist, DoubleEquals, Equals, Exists, GreaterThan, In, LessThan, NotEquals, NotIn};
         let key = key.into();
@@ -205,7 +205,7 @@ impl LabelSelector {
         Ok(LabelSelector { requirements, nothing: false })
     }
 
-    /// A map of labels as a selector: `spec.selector` of a ReplicationController. Values that are not text count as "".
+    /// Builds a selector from a label map, such as a ReplicationController's. Non-string values count as "".
     pub fn from_labels(labels: &Map) -> Self {
         Self::from_equals(labels.iter().map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default())))
     }

@@ -207,7 +207,7 @@ impl Parser {
         }
     }
 
-    /// A list in which names may be missing: `(,a)`, `(a,,b)`, `(a,)` also contain the empty value.
+    /// Parses the values of a set. A missing value, as in `(,a)`, `(a,,b)` or `(a,)`, is the empty string.
     fn parse_identifiers(&mut self) -> Result<BTreeSet<String>> {
         let mut set = BTreeSet::new();
         loop {

@@ -47,7 +47,7 @@ pub(super) struct Cursor<'t> {
 }
 
 impl<'t> Cursor<'t> {
-    /// Errors: the text has a control character.
+    /// Starts at the beginning of the text. Fails if the text has a control character.
     pub fn new(text: &'t str) -> Result<Self, Error> {
         if let Some(at) = text.bytes().position(|b| b < b' ' && !matches!(b, b'\t' | b'\n' | b'\r')) {
             let line = text[..at].matches('\n').count() + 1;
@@ -83,7 +83,7 @@ impl<'t> Cursor<'t> {
         &start[..start.len() - self.rest.len()]
     }
 
-    /// Takes a line break. Returns what it means in a scalar: Unicode's two separators are kept, the others are `\n`.
+    /// Consumes a line break and returns it as `\n`. Unicode's line and paragraph separators are kept.
     pub fn take_break(&mut self) -> Option<char> {
         if !is_break(self.peek()) {
             return None;
@@ -97,7 +97,7 @@ impl<'t> Cursor<'t> {
         Some(if matches!(c, '\u{2028}' | '\u{2029}') { c } else { '\n' })
     }
 
-    /// Skips blanks and a comment, if nothing else is left in this line. Returns whether that was so.
+    /// Skips the rest of the line if it has only blanks or a comment. Returns false if it has anything else.
     pub fn skip_empty_rest(&mut self) -> bool {
         let mut ahead = self.clone();
         ahead.take_while(is_blank);

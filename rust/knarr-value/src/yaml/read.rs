@@ -25,14 +25,14 @@ struct Reader {
 }
 
 impl Node {
-    /// The value that Kubernetes reads. Errors: [`Error::Yaml`] if it has no JSON form.
+    /// Converts the node to a value as Kubernetes would. Fails with [`Error::Yaml`] if it has no JSON form.
     pub fn read(&self) -> Result<Document, Error> {
         let mut reader = Reader::default();
         let value = reader.read_value(self)?;
         Ok(Document { value, duplicates: reader.duplicates.paths, repeated: reader.repeated })
     }
 
-    /// The line of the key or item at `path`. If there is none, that of its nearest parent.
+    /// Returns the line of the key or item at `path`, or else of its nearest existing parent.
     pub fn line_of(&self, path: &[Step]) -> usize {
         let (mut node, mut line) = (self, self.line);
         for step in path {
@@ -47,7 +47,7 @@ impl Node {
         line
     }
 
-    /// The entry that gives `name` its value.
+    /// Finds the last mapping entry with the key `name`, following merge keys.
     fn entry(&self, name: &str) -> Option<(&Node, &Node)> {
         let Content::Mapping(entries) = &self.content else { return None };
         entries.iter().rev().find_map(|(key, value)| match &key.content {
@@ -67,7 +67,7 @@ impl Node {
         Error::Yaml { message: message.into(), line: self.line, column: 0 }
     }
 
-    /// `int` for `!!int`. Other tags are returned whole.
+    /// Returns the tag without the core prefix: `int` for `!!int`. Other tags are unchanged.
     fn short_tag(&self) -> Option<&str> {
         self.tag.as_deref().map(|tag| tag.strip_prefix(CORE_TAG_PREFIX).unwrap_or(tag))
     }
@@ -77,7 +77,7 @@ impl Node {
         text == "<<" && self.short_tag().map_or(*plain, |tag| matches!(tag, "merge" | "!"))
     }
 
-    /// The mappings that this value of a merge key names. The first takes precedence.
+    /// For the value of a `<<` key, returns the mappings to merge. The first takes precedence.
     fn merge_sources(&self) -> &[Node] {
         if let Content::Sequence(items) = &self.content { items } else { std::slice::from_ref(self) }
     }
@@ -94,7 +94,7 @@ impl Node {
         match resolve_scalar(text, *plain, self.short_tag()).map_err(|message| self.error(message))? {
             Value::Str(text) => Ok(text),
             Value::Null => Err(self.error("unsupported map key of type: null")),
-            // Kubernetes rejects an integer beyond 63 bits here. As a float it would lose digits.
+            // Keep an integer beyond 63 bits as text, because a float would lose digits. Kubernetes rejects it.
             Value::Float(_) if !is_float() => Ok(text.clone()),
             key => Ok(key.as_f64().filter(|_| is_float()).map_or_else(|| key.to_string(), float_key).into()),
         }
@@ -124,7 +124,7 @@ impl Reader {
         }
     }
 
-    /// Later entries replace earlier ones. As in go-yaml, but not in the specification, that holds for `<<` too.
+    /// Inserts entries; the last duplicate wins. That includes `<<` entries, as in go-yaml but unlike the spec.
     fn insert_entries(&mut self, map: &mut Map, entries: &[(Node, Node)]) -> Result<(), Error> {
         // Overriding a merged key is not a duplicate, so with merges the map alone cannot detect duplicates.
         let merges = !map.is_empty() || entries.iter().any(|(key, _)| key.is_merge_key());
@@ -165,7 +165,7 @@ fn path_text(path: &[Step]) -> String {
     text
 }
 
-/// Go's `%g` for 32 bits.
+/// Formats a float key like Go's `%g` for a float32.
 fn float_key(key: f64) -> String {
     let key = key as f32;
     let scientific = format!("{key:e}");
@@ -193,7 +193,7 @@ fn resolve_scalar(text: &str, plain: bool, tag: Option<&str>) -> Result<Value, S
     }
 }
 
-/// Each byte that is not UTF-8 becomes U+FFFD, as in Go's JSON.
+/// Decodes a `!!binary` scalar. Each byte that is not valid UTF-8 becomes U+FFFD, as in Go's JSON.
 fn decode_binary(text: &str) -> Result<Value, String> {
     let config = GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true);
     let bytes =
@@ -216,7 +216,7 @@ fn non_finite_name(text: &str) -> Option<&'static str> {
     }
 }
 
-/// go-yaml v2's `resolve` for a plain scalar, followed by a conversion to JSON and back.
+/// Infers the value of an unquoted scalar, like go-yaml v2's `resolve` followed by a round trip through JSON.
 pub(super) fn resolve(text: &str) -> Result<Value, String> {
     match text {
         "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => {
@@ -252,7 +252,7 @@ fn separates_digits(text: &str) -> bool {
     text.match_indices('_').all(|(at, _)| at > 0 && is_digit(at - 1) && is_digit(at + 1))
 }
 
-/// strconv.ParseInt with base 0: 0x, 0o, 0b and a bare leading 0 for octal.
+/// Parses like Go's strconv.ParseInt with base 0: accepts 0x, 0o, 0b, and a leading 0 for octal.
 fn parse_integer(text: &str) -> Option<Value> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
@@ -280,7 +280,7 @@ fn parse_integer(text: &str) -> Option<Value> {
     }
 }
 
-/// `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`; a whole one becomes an integer in JSON.
+/// Parses `[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?`. A whole number becomes an integer, as in JSON.
 fn parse_float(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mantissa, exponent) = match unsigned.find(['e', 'E']) {

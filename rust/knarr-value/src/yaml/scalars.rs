@@ -1,4 +1,4 @@
-//! The text of plain, quoted and block scalars. `parent` is the column of the enclosing block collection.
+//! Reads plain, quoted and block scalars. `parent` is always the column of the enclosing block collection.
 
 use super::cursor::{Cursor, END, ends_word, is_blank, is_flow_indicator};
 use crate::{Error, Str};
@@ -20,7 +20,7 @@ impl Breaks {
         }
     }
 
-    /// A single break becomes a space. Of several, the first is dropped.
+    /// Applies YAML's line folding: a single break becomes a space, and n breaks become n - 1.
     fn fold_into(self, text: &mut Str) {
         match self.first {
             Some('\n') if self.empty_lines.is_empty() => text.push(' '),
@@ -35,7 +35,7 @@ impl Breaks {
     }
 }
 
-/// Reads a scalar without quotes, and the white space after it. Also returns whether that has ended the line.
+/// Reads an unquoted scalar and the whitespace after it. Also returns whether that whitespace has a line break.
 pub(super) fn read_plain(cursor: &mut Cursor<'_>, parent: Option<usize>, in_flow: bool) -> Result<(Str, bool), Error> {
     let indent = parent.map_or(0, |column| column + 1);
     let (mut text, mut blanks, mut breaks) = (Str::default(), "", Breaks::default());
@@ -164,7 +164,7 @@ fn read_escape(cursor: &mut Cursor<'_>) -> Result<char, Error> {
 fn read_hex(cursor: &mut Cursor<'_>, digits: usize) -> Result<u32, Error> {
     let start = cursor.mark;
     let code = (0..digits).try_fold(0, |code, _| Some(code << 4 | cursor.take().to_digit(16)?));
-    // The spelling is go-yaml's.
+    // The typo "hexdecimal" matches go-yaml's message.
     code.ok_or_else(|| start.error("did not find expected hexdecimal number"))
 }
 
@@ -214,7 +214,7 @@ pub(super) fn read_block(cursor: &mut Cursor<'_>, parent: Option<usize>) -> Resu
     Ok(text)
 }
 
-/// Skips empty lines, and at most `indent` spaces of the next line. Returns the most spaces that a line had.
+/// Skips empty lines and up to `indent` spaces of the next line. Returns the deepest indentation skipped.
 fn skip_indentation(cursor: &mut Cursor<'_>, indent: usize, breaks: &mut Breaks) -> usize {
     let mut deepest = 0;
     loop {

@@ -37,7 +37,7 @@ pub(super) enum Token<'t> {
     Value,
     Anchor(&'t str),
     Alias(&'t str),
-    /// What follows the first `!`.
+    /// A tag, without its first `!`.
     Tag(&'t str),
     Scalar {
         text: Str,
@@ -55,7 +55,7 @@ struct QueuedToken<'t> {
 /// A token that begins a key if a colon follows in its line.
 #[derive(Clone, Copy)]
 struct KeyCandidate {
-    /// How many tokens precede it.
+    /// The token's index in the stream.
     number: usize,
     mark: Mark,
     /// The token is in the column of a block collection, so it must be a key.
@@ -69,7 +69,7 @@ pub(super) struct Tokens<'t> {
     /// The columns of the open block collections.
     indents: Vec<usize>,
     candidate: Option<KeyCandidate>,
-    /// For each open flow collection, the candidate outside it.
+    /// The key candidate that was saved when each open flow collection began.
     outer: Vec<Option<KeyCandidate>>,
     key_allowed: bool,
     /// The last token opened a flow collection, or was a comma or a colon.
@@ -126,7 +126,7 @@ impl<'t> Tokens<'t> {
         self.queue.push_back(QueuedToken { token, mark, may_be_key: false });
     }
 
-    /// Adds the next token of the text to the queue, after those that its indentation implies.
+    /// Queues the next token, preceded by any block tokens that its indentation implies.
     fn scan(&mut self) -> Result<(), Error> {
         self.skip_space()?;
         let mark = self.cursor.mark;
@@ -135,7 +135,7 @@ impl<'t> Tokens<'t> {
         if c == END || (c == '%' && mark.column == 0) || self.cursor.at_document_marker() {
             return self.scan_between_documents(c);
         }
-        // `[::1]` and `{a: ?b}`: go-yaml rejects them, YAML 1.2 reads text.
+        // Read `::1` in `[::1]` and `?b` in `{a: ?b}` as text, like YAML 1.2. go-yaml rejects both.
         let is_text = self.before_node && !is_flow_indicator(next);
         let follows_colon = is_text && !self.key_allowed;
         let (token, key_allowed) = match c {
@@ -184,7 +184,7 @@ impl<'t> Tokens<'t> {
         self.key_allowed = false;
         let token = match c {
             END => {
-                // An unclosed flow collection must not wait for a colon.
+                // No colon can follow now, so release the tokens that an unclosed flow collection left waiting.
                 self.queue.iter_mut().for_each(|queued| queued.may_be_key = false);
                 // An error at the end names the last line, not the one after it.
                 mark.line -= usize::from(mark.column == 0 && mark.line > 1);
@@ -198,7 +198,7 @@ impl<'t> Tokens<'t> {
         Ok(())
     }
 
-    /// Scans a token that can begin a node, and so a key.
+    /// Scans a token that starts a node, and records it as a key candidate if a key is allowed here.
     fn scan_node(&mut self, c: char) -> Result<(), Error> {
         let mark = self.cursor.mark;
         let may_be_key = std::mem::take(&mut self.key_allowed);
@@ -229,7 +229,7 @@ impl<'t> Tokens<'t> {
         Ok(())
     }
 
-    /// The name after `&` or `*`. Where go-yaml would reject it, it extends as far as in YAML 1.2.
+    /// Scans the name after `&` or `*`. Names that go-yaml rejects are read by the rules of YAML 1.2.
     fn scan_name(&mut self) -> Result<&'t str, Error> {
         self.cursor.take();
         let start = self.cursor.clone();
@@ -280,7 +280,7 @@ impl<'t> Tokens<'t> {
         Ok(())
     }
 
-    /// A colon has been found. Returns whether it makes the candidate a key.
+    /// Called at a colon: turns the key candidate into a key. Returns false if there is no valid candidate.
     fn confirm_key(&mut self) -> bool {
         let Some(key) = self.candidate.filter(|key| self.may_end_key(key.mark) && key.number >= self.taken) else {
             return false;
@@ -306,7 +306,7 @@ impl<'t> Tokens<'t> {
         Ok(())
     }
 
-    /// Returns whether a block collection begins in `column`.
+    /// Pushes `column` as a new indentation level if it is deeper than the current level. Returns true if so.
     fn indent_to(&mut self, column: usize) -> bool {
         let deeper = !self.in_flow() && self.indents.last() < Some(&column);
         if deeper {
@@ -315,7 +315,7 @@ impl<'t> Tokens<'t> {
         deeper
     }
 
-    /// Handles the indentation of `-`, `?` or `:`.
+    /// Opens a block collection at `-`, `?` or `:` if the indentation has increased.
     fn open_block(&mut self, token: Token<'t>, what: &str) -> Result<(), Error> {
         let mark = self.cursor.mark;
         if !self.in_flow() && !self.key_allowed {

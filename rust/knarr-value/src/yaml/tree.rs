@@ -13,10 +13,10 @@ use crate::{Error, Str, Value};
 /// The prefix that `!!` stands for.
 pub(super) const CORE_TAG_PREFIX: &str = "tag:yaml.org,2002:";
 
-/// A node as it is written. An alias is a copy of its anchor's node; collections are shared, so that is cheap.
+/// A syntax node. An alias is a clone of its anchor's node, which is cheap because collections are shared.
 #[derive(Clone, Debug)]
 pub struct Node {
-    /// Counts from 1.
+    /// The source line, starting at 1.
     pub line: usize,
     /// The tag in its full form, if one is written.
     pub tag: Option<Arc<String>>,
@@ -25,13 +25,13 @@ pub struct Node {
 
 #[derive(Clone, Debug)]
 pub enum Content {
-    /// `plain`: without quotes, and not a block. Only then can the text mean a number, a boolean or null.
+    /// `plain` means neither quoted nor a block. Only plain text is read as a number, a boolean or null.
     Scalar {
         text: Str,
         plain: bool,
     },
     Sequence(Arc<[Node]>),
-    /// With duplicate keys and merge keys.
+    /// All entries as written, including duplicate keys and merge keys.
     Mapping(Arc<[(Node, Node)]>),
 }
 
@@ -56,27 +56,27 @@ enum Context {
 
 struct AnchoredNode {
     node: Node,
-    /// The approximate memory of its value.
+    /// The approximate memory size of the node's value.
     bytes: usize,
-    /// How many levels of collections it has.
+    /// The nesting depth of the node's collections.
     height: usize,
 }
 
 struct Parser<'t> {
     tokens: Tokens<'t>,
-    /// None while the anchor's node is being read.
+    /// The anchors by name. The value is None while the anchor's node is still being parsed.
     anchors: HashMap<&'t str, Option<AnchoredNode>>,
-    /// From `%TAG`: handles without their first `!`, and prefixes.
+    /// The `%TAG` directives: maps each handle, without its first `!`, to its prefix.
     handles: HashMap<&'t str, &'t str>,
     /// The approximate memory of the values of all nodes so far.
     bytes: usize,
-    /// The bytes that aliases and tags may still add.
+    /// The remaining budget in bytes for expanding aliases and tags.
     copies_left: usize,
     /// The deepest level that the current node has reached.
     deepest: usize,
 }
 
-/// The root nodes of all documents, also of empty ones.
+/// Parses a stream into the root node of each document, including empty documents.
 pub(super) fn parse_documents(text: &str) -> Result<Vec<Node>, Error> {
     let mut parser = Parser {
         tokens: Tokens::new(text)?,
@@ -118,12 +118,12 @@ impl<'t> Parser<'t> {
             Some(start) if ends_document(next) => Node::empty(start),
             _ => self.parse_node(Context::Block, 0)?,
         };
-        // go-yaml stops here, silently dropping lines that are indented less than the first.
+        // Reject trailing content. go-yaml would silently drop lines that are indented less than the first.
         let (next, mark) = self.tokens.peek()?;
         if ends_document(next) { Ok(root) } else { Err(mark.error("did not find expected <document start>")) }
     }
 
-    /// `depth`: how many collections enclose the node.
+    /// Parses a node with its anchor and tag. `depth` is the number of enclosing collections.
     fn parse_node(&mut self, place: Context, depth: usize) -> Result<Node, Error> {
         let (first, start) = self.tokens.peek()?;
         if let Token::Alias(name) = *first {
@@ -207,7 +207,7 @@ impl<'t> Parser<'t> {
         Ok(format!("{prefix}{suffix}"))
     }
 
-    /// None if the next token begins neither a scalar nor a collection.
+    /// Parses a scalar or collection. Returns None if the next token starts neither.
     fn parse_content(&mut self, place: Context, depth: usize) -> Result<Option<Content>, Error> {
         let opening = match self.tokens.peek()?.0 {
             Token::Item if place == Context::Entry => Token::Item,
@@ -228,7 +228,7 @@ impl<'t> Parser<'t> {
         }))
     }
 
-    /// The node after the indicator at `mark`, which may be left out.
+    /// Parses the node after the indicator at `mark`. Returns an empty node if it is omitted.
     fn parse_optional_node(&mut self, place: Context, mark: Mark, depth: usize) -> Result<Node, Error> {
         let absent = match self.tokens.peek()?.0 {
             Token::Value | Token::Key | Token::BlockEnd => place != Context::Flow,
@@ -309,7 +309,7 @@ impl<'t> Parser<'t> {
     fn parse_flow_mapping(&mut self, depth: usize) -> Result<Content, Error> {
         let mut entries = Vec::new();
         while self.has_next_element('}', entries.is_empty())? {
-            // JSON's keys may be long, or in another line than their colon. Those have no token `Key`.
+            // `Key` is optional: a JSON key has no such token if it is very long or its colon is on a later line.
             self.tokens.take_if(&Token::Key)?;
             let mark = self.tokens.peek()?.1;
             let key = self.parse_node(Context::Flow, depth)?;

@@ -1,4 +1,4 @@
-//! The writer. It produces the output of go-yaml v2 for plain JSON values.
+//! Writes JSON values as YAML, with the same output as go-yaml v2.
 
 use super::read::resolve;
 use crate::Value;
@@ -24,8 +24,7 @@ fn pad(out: &mut String, n: usize) {
     out.extend(std::iter::repeat_n(' ', n));
 }
 
-/// Writes entries at a column. The cursor is already there (after `- `), or at the start of the line, which is then
-/// padded.
+/// Writes a map's entries, indented to `column`. After `- `, the first entry continues the current line.
 fn write_map(m: &crate::Map, column: usize, out: &mut String) {
     let mut entries: Vec<_> = m.iter().collect();
     merge_sort(&mut entries, &|a, b| compare_keys(a.0, b.0));
@@ -95,7 +94,7 @@ fn write_scalar(value: &Value, indent: usize, out: &mut String) {
     }
 }
 
-/// strconv.FormatFloat(f, 'g', -1, 64).
+/// Formats a float like Go's strconv.FormatFloat(f, 'g', -1, 64).
 fn format_float(f: f64) -> String {
     let shown = format!("{f:e}");
     let Some((mantissa, exponent)) = shown.split_once('e') else { return shown };
@@ -105,7 +104,7 @@ fn format_float(f: f64) -> String {
     }
 }
 
-/// The standard library's sorts panic on cyclic orders, and [`compare_keys`] has cycles: `1a` < `2` < `12` < `1a`.
+/// Sorts without the standard library, which panics on the cycles of [`compare_keys`]: `1a` < `2` < `12` < `1a`.
 fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
     if items.len() < 2 {
         return;
@@ -123,7 +122,7 @@ fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
     items.copy_from_slice(&merged);
 }
 
-/// go-yaml's order of keys: letters after digits and signs, and runs of digits by their number.
+/// Orders keys like go-yaml: letters sort after digits and punctuation, and runs of digits sort numerically.
 fn compare_keys(a: &str, b: &str) -> Ordering {
     let (ar, br): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
     for i in 0..ar.len().min(br.len()) {
@@ -159,7 +158,7 @@ fn compare_keys(a: &str, b: &str) -> Ordering {
     ar.len().cmp(&br.len())
 }
 
-/// go-yaml's `[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?`: texts that older parsers read as numbers.
+/// Whether older parsers read this as a base-60 number: go-yaml's `[-+]?[0-9][0-9_]*(?::[0-5]?[0-9])+(?:\.[0-9_]*)?`.
 fn is_base60(s: &str) -> bool {
     let s = s.strip_prefix(['+', '-']).unwrap_or(s);
     let mut parts = s.split(':');
@@ -177,7 +176,7 @@ fn is_base60(s: &str) -> bool {
     head && middle.iter().all(|p| sixty(p)) && sixty(whole) && fraction.bytes().all(|b| b.is_ascii_digit() || b == b'_')
 }
 
-/// A date, which go-yaml writes in quotes.
+/// Whether the string looks like a date or timestamp, which go-yaml writes in quotes.
 fn is_timestamp(s: &str) -> bool {
     let b = s.as_bytes();
     if b.len() < 8 || !b[..4].iter().all(u8::is_ascii_digit) || b[4] != b'-' {
@@ -207,7 +206,7 @@ fn is_printable(c: char) -> bool {
     matches!(c, ' '..='~' | '\u{a0}'..='\u{2027}' | '\u{202a}'..='\u{d7ff}' | '\u{e000}'..='\u{fefe}' | '\u{ff00}'..='\u{fffd}')
 }
 
-/// The allowed styles of a text (plain, single quoted, literal): the emitter's analysis for block context.
+/// Whether go-yaml would allow each style for this string in block context: (plain, single-quoted, literal).
 fn allowed_styles(s: &str) -> (bool, bool, bool) {
     let chars: Vec<char> = s.chars().collect();
     let mut plain = !(s.is_empty() || s.starts_with("---") || s.starts_with("..."));
@@ -229,8 +228,7 @@ fn allowed_styles(s: &str) -> (bool, bool, bool) {
         plain &= !indicator;
         if c == '\n' {
             plain = false;
-            // A line break next to blanks cannot be kept in single quotes, and one after a blank not in a literal
-            // either.
+            // Single quotes lose spaces next to a line break. A literal block allows no space before a break.
             single &= !(i > 0 && chars[i - 1] == ' ') && chars.get(i + 1) != Some(&' ');
             literal &= !(i > 0 && chars[i - 1] == ' ');
         } else if !is_printable(c) {
@@ -269,7 +267,7 @@ fn column(out: &str) -> usize {
     out.rsplit('\n').next().map_or(0, |line| line.chars().count())
 }
 
-/// Writes a text of one line, and breaks it at single blanks when the line is full.
+/// Writes a single-line string, wrapping it at single spaces once a line exceeds [`WIDTH`].
 fn write_folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut String) {
     let mut at = column(out);
     let mut last = '\n';

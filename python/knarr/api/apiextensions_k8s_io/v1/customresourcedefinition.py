@@ -1,4 +1,4 @@
-"""CustomResourceDefinition: a kind that users define. The server makes kinds of them (apiserver/crds)."""
+"""CustomResourceDefinition: defines a custom kind, which the server then serves (apiserver/crds)."""
 
 from knarr.declare import Kind, native_default, steps
 from knarr.declare.kind import status

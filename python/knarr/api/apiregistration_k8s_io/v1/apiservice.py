@@ -38,7 +38,7 @@ _REMOTE = (
         all_of(is_value(_INSECURE, True), is_set("caBundle")),
         at(_INSECURE, fail("invalid", "may not be true if caBundle is present")),
     ),
-    # The server reads these groups from its own store, and nobody could undo such an APIService.
+    # Never aggregate these groups: the server reads them from its own store, and the change could not be undone.
     when(is_unset("group"), at("service", fail("forbidden", "the core group cannot be aggregated"))),
     when(
         is_value("group", "apiregistration.k8s.io"),

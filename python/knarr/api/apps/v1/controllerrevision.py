@@ -34,7 +34,7 @@ KIND = Kind(
         ),
     ),
     update=(meta_update(), _REVISION, at("data", immutable())),
-    # `immutable` ignores differences in notation (1000m for 1), so the bytes are compared too.
+    # Keep the stored data, because `immutable` ignores differences in notation (1000m for 1).
     prepare_update=(steps.keep("data", when=same("data", "old:data")),),
     columns=(
         NAME,

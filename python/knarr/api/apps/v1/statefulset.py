@@ -68,7 +68,7 @@ STATEFULSET_SPEC = TypeRules(
         when(updating(), otherwise=[at("serviceName", text("dns1123Label"))]),
         at("selector", required(pointer=True), native("workloadSelector", of="statefulset", malformed="")),
         native("templateLabels"),
-        # The controller gives each pod its own name, and volumes for its claims.
+        # Validate the template as the controller uses it: it sets each pod's hostname and adds claim volumes.
         altered(
             steps.clear("template.spec.hostname"),
             steps.clear("template.spec.subdomain"),

@@ -1,4 +1,4 @@
-"""SelfSubjectReview: a request that is answered and not stored."""
+"""SelfSubjectReview: returns the caller's identity. It is not stored."""
 
 from knarr.declare import Kind
 

@@ -1,4 +1,4 @@
-"""TokenReview: a request that is answered and not stored."""
+"""TokenReview: authenticates a token. It is not stored."""
 
 from knarr.declare import Kind
 

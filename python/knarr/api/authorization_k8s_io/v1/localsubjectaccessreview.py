@@ -1,4 +1,4 @@
-"""LocalSubjectAccessReview: a request that is answered and not stored."""
+"""LocalSubjectAccessReview: checks whether a user may perform an action in a namespace. It is not stored."""
 
 from knarr.declare import Kind
 

@@ -1,4 +1,4 @@
-"""SelfSubjectAccessReview: a request that is answered and not stored."""
+"""SelfSubjectAccessReview: checks whether the caller may perform an action. It is not stored."""
 
 from knarr.declare import Kind
 

@@ -1,4 +1,4 @@
-"""SelfSubjectRulesReview: a request that is answered and not stored."""
+"""SelfSubjectRulesReview: lists the caller's permissions in a namespace. It is not stored."""
 
 from knarr.declare import Kind
 

@@ -1,4 +1,4 @@
-"""SubjectAccessReview: a request that is answered and not stored."""
+"""SubjectAccessReview: checks whether a user may perform an action. It is not stored."""
 
 from knarr.declare import Kind
 

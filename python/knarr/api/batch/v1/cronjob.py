@@ -1,4 +1,4 @@
-"""CronJob: creates a Job at each time of a schedule."""
+"""CronJob: creates Jobs on a schedule."""
 
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to
 from knarr.declare.kind import status
@@ -23,7 +23,7 @@ from knarr.declare.rules import (
 from ..._shared.job import JOB_SPEC, job_warnings
 from ..._shared.pod_spec import DROP_GATED
 
-_NAME_MAX = 52  # a Job's name has 63 characters; 11 are its time
+_NAME_MAX = 52  # a Job's name may have 63 characters, and the timestamp suffix takes 11
 
 _SPEC = TypeRules(
     "CronJobSpec",

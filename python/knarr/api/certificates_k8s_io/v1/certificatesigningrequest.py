@@ -85,14 +85,14 @@ _CONDITIONS = at(
 
 
 def _set_requester(request: Object, new: Object, old: Object | None) -> Object:
-    """Clients cannot choose who the requester is."""
+    """Record the authenticated user as the requester, replacing whatever the client sent."""
     spec = {key: value for key, value in new["spec"].items() if key not in ("username", "uid", "groups", "extra")}
     known = {"username": request["user"], "uid": request["uid"], "groups": request["groups"], "extra": request["extra"]}
     return new | {"spec": spec | {key: value for key, value in known.items() if value}, "status": {}}
 
 
 def _complete_conditions(request: Object, new: Object, old: Object | None) -> Object | None:
-    """Conditions without a time get one. Only the subresource `approval` changes a decision; others keep it."""
+    """Fill in missing condition timestamps. Only the `approval` subresource may change Approved or Denied."""
     conditions = (new.get("status") or {}).get("conditions")
     if not conditions:
         return None
@@ -114,7 +114,7 @@ def _complete_conditions(request: Object, new: Object, old: Object | None) -> Ob
 
 
 def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
-    """The request must be valid and signed by its own key. The gateway checks who may request its subject."""
+    """Check that the CSR parses and is signed by its own key. The gateway checks who may request its subject."""
     from cryptography.exceptions import UnsupportedAlgorithm
 
     from knarr.kits.crypto.certificates import load_single_request
@@ -130,7 +130,7 @@ def _check(request: Object, new: Object, old: Object | None) -> list[Object]:
 
 
 def _certificate_error(encoded: str | None) -> str:
-    """Why `status.certificate` is not a list of certificates; empty if it is one, or not set."""
+    """Return why `status.certificate` is not a list of PEM certificates, or "" if it is valid or unset."""
     from cryptography import x509
 
     if not encoded:
@@ -149,7 +149,7 @@ def _certificate_error(encoded: str | None) -> str:
 
 
 def _validate_decision(request: Object, new: Object, old: Object | None) -> list[Object]:
-    """Approval has its own subresource, a decision is final, and a certificate is issued only once."""
+    """Check that decisions come through `approval` and are final, and that a certificate is issued only once."""
     now, before = (((each or {}).get("status") or {}) for each in (new, old))
     errors: list[Object] = []
 

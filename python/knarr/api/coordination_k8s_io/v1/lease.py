@@ -1,4 +1,4 @@
-"""Lease: who holds something, and since when. Nodes renew theirs to show that they are alive."""
+"""Lease: a renewable lock, used for leader election and node heartbeats."""
 
 from knarr.declare import AGE, NAME, Column, Kind, steps
 from knarr.declare.rules import at, between, meta_create, meta_update

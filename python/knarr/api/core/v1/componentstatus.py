@@ -1,4 +1,4 @@
-"""ComponentStatus: the health of a master's parts. Never stored (apiserver/routes/component_status.py)."""
+"""ComponentStatus: the health of control plane components. Never stored (apiserver/routes/component_status.py)."""
 
 from knarr.declare import Kind
 

@@ -41,7 +41,7 @@ _SUBSETS = at(
         at("appProtocol", text("qualifiedName")),
     ),
 )
-# Objects that were stored before a rule existed are accepted as long as this part does not change.
+# Validate `subsets` only if it changed, so that objects stored before a rule existed can still be updated.
 _UNLESS_UNCHANGED = when(all_of(updating(), same("subsets", "old:subsets")), otherwise=[_SUBSETS])
 _DEPRECATED = fail("invalid", "v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")
 

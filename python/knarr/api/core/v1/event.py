@@ -5,8 +5,8 @@ from dataclasses import replace
 from knarr.declare import NAME, Column, Kind, Selectable
 from knarr.declare.rules import native
 
-# The name of an Event may be anything that fits into a path. The namespace, and the rules of events.k8s.io for new
-# events, are checked too.
+# The native rule accepts any URL path segment as a name. It also checks the namespace, and applies the events.k8s.io
+# rules to new events.
 RULES = (native("event"),)
 
 SELECTABLE = (

@@ -22,14 +22,13 @@ from knarr.declare.rules import (
 
 from ..._shared.scheduling import TAINT
 
-# Kubernetes reports taints at `metadata.taints`, because it uses the path of the caller; this is kept for
-# compatibility.
+# For compatibility with Kubernetes, errors in taints are reported at `metadata.taints`.
 _TAINTS = native("nodeTaints")
 _AMOUNTS = at("status", at("capacity", native("resourceAmounts")), at("allocatable", native("resourceAmounts")))
 _CIDRS = first(each_new(text("cidr", empty=True)), native("nodeRanges"))
 _CIDR_ONCE = immutable('node updates may not change podCIDR except from "" to valid', forbidden=True, once_set=True)
 _ALIGN_CIDRS = steps.native("nodeRanges")
-# Kubernetes has removed the feature that these fields configured.
+# Drop the fields of dynamic kubelet configuration, which Kubernetes has removed.
 _DROP_CONFIG = tuple(
     steps.clear(path, when=is_unset(f"old:{path}", pointer=True)) for path in ("spec.configSource", "status.config")
 )
@@ -77,7 +76,7 @@ KIND = Kind(
         at("spec.podCIDRs[*]", native("cidrWarnings")),
     ),
     behavior="node",
-    # A new node may include its status, because kubelets register with theirs.
+    # Keep the status on create, because a kubelet registers its Node with a status.
     prepare_create=(_ALIGN_CIDRS, *_DROP_CONFIG),
     prepare_update=(steps.keep("status"), _ALIGN_CIDRS, *_DROP_CONFIG),
     prepare_status=_DROP_CONFIG,

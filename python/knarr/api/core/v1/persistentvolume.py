@@ -66,7 +66,7 @@ PERSISTENT_VOLUME_SPEC = TypeRules(
 )
 
 _MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"
-#: The sources for which that annotation is not allowed.
+#: The sources that do not allow the mount options annotation.
 _WITHOUT_OPTIONS = ("hostPath", "flocker", "fc", "flexVolume", "portworxVolume", "scaleIO", "local", "storageos", "csi")
 
 _RULES = (

@@ -21,7 +21,7 @@ from knarr.declare.rules import (
 from ..._shared.claim import CLAIM_SPEC, CLASS_ANNOTATION_WARNING
 
 _APPLIED = "is forbidden when status.currentVolumeAttributesClassName is not nil"
-# Attributes that a driver has applied can be replaced, but not taken back.
+# Once a driver has applied a VolumeAttributesClass, the class can be changed but not unset.
 _KEEP_ATTRIBUTES = at(
     "spec.volumeAttributesClassName",
     when(

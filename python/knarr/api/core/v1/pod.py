@@ -30,7 +30,7 @@ from ..._shared.container import CONTAINER, EPHEMERAL_CONTAINER
 from ..._shared.pod_spec import DROP_GATED, POD_SPEC
 from ..._shared.security import MAX_ID
 
-#: What an update through the subresource may add to a pod's spec.
+#: The rules for containers added through the `ephemeralcontainers` subresource.
 _EPHEMERAL = TypeRules(
     "PodSpec.ephemeral",
     rules=(
@@ -89,7 +89,7 @@ _STATUS = at(
     ),
 )
 
-# A negative grace period becomes the minimum. This applies only to pods, not to templates.
+# A negative grace period becomes 1 second. This applies only to pods, not to templates.
 _GRACE = steps.overwrite("spec.terminationGracePeriodSeconds", 1, when=less("spec.terminationGracePeriodSeconds", 0))
 
 KIND = Kind(

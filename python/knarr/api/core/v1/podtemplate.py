@@ -1,4 +1,4 @@
-"""PodTemplate: a separate template for pods, which other programs can use."""
+"""PodTemplate: a standalone pod template for other programs to use."""
 
 from knarr.declare import NAME, Column, Kind
 from knarr.declare.rules import all_of, apply, at, meta_create, meta_update, native, same, updating, when

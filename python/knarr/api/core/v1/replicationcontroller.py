@@ -1,5 +1,4 @@
-"""ReplicationController: runs a number of pods from a template, with a selector of plain labels (replaced by
-ReplicaSet)."""
+"""ReplicationController: the predecessor of ReplicaSet. Its selector is a label map."""
 
 from knarr.declare import Column, Kind, Selectable, TypeRules, copy, set_to
 from knarr.declare.kind import status

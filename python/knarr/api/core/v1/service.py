@@ -196,7 +196,7 @@ _RULES: Nodes = (
     ),
 )
 
-# Without a cluster IP, there is no internal traffic. An invalid value stays, so that it is rejected.
+# Clear the policy of an ExternalName Service, which has no cluster IP. Leave invalid values for validation to reject.
 _NO_INTERNAL_POLICY = steps.clear(
     "spec.internalTrafficPolicy",
     when=all_of(is_value("spec.type", "ExternalName"), is_value("spec.internalTrafficPolicy", "Cluster", "Local")),

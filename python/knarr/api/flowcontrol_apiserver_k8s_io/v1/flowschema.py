@@ -28,7 +28,7 @@ _SUBJECTS = {"ServiceAccount": "serviceAccount", "User": "user", "Group": "group
 
 
 def _subject(kind: str) -> Node:
-    """The field of this kind, and none of the others."""
+    """Require the field that matches the subject's `kind`, and forbid the fields of the other kinds."""
     field = _SUBJECTS[kind]
     inner = [at("name", required())]
     if kind == "ServiceAccount":

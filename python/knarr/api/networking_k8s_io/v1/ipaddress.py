@@ -1,4 +1,4 @@
-"""IPAddress: records the owner of the cluster IP that is its name. A controller creates one for each Service."""
+"""IPAddress: records who owns a cluster IP, and is named after that IP. A controller creates one per Service."""
 
 from knarr.declare import NAME, Column, Kind
 from knarr.declare.rules import at, is_set, meta_create, meta_update, name, native, required, text, when

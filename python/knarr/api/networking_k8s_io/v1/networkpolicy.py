@@ -1,4 +1,4 @@
-"""NetworkPolicy: who may connect to some pods, and where these may connect to. Each node enforces it for its own pods
+"""NetworkPolicy: restricts the ingress and egress traffic of selected pods. Each node enforces it for its own pods
 (knarr.network.policy.enforcer)."""
 
 from knarr.declare import AGE, NAME, Column, Kind, TypeRules, set_to

@@ -16,7 +16,7 @@ from knarr.declare.rules import (
     when,
 )
 
-#: The classes that the system makes itself (apiserver/bootstrap), and their values.
+#: The built-in PriorityClasses (created by apiserver/bootstrap), and their values.
 SYSTEM = {"system-node-critical": 2_000_001_000, "system-cluster-critical": 2_000_000_000}
 
 _USER_MAX = 1_000_000_000
@@ -28,7 +28,7 @@ def _reserved(why: str) -> Node:
 
 
 def _system_class_rule(name: str, value: int) -> Node:
-    """The system's own classes must equal what the system creates."""
+    """Require that a system PriorityClass has its built-in value and is not the global default."""
     return when(
         not_(is_value("$.value", value)),
         _reserved(f"value of {name} PriorityClass must be {value}"),

@@ -49,7 +49,7 @@ SPEC = TypeRules(
     ),
 )
 
-# The field belongs to a feature of Kubernetes that is off.
+# This field is dropped, because its feature gate is off.
 _PERIOD = "spec.nodeAllocatableUpdatePeriodSeconds"
 
 KIND = Kind(

@@ -28,7 +28,7 @@ from ..._shared.persistent_sources import ONE_SOURCE
 _INLINE = "may not be specified in the context of inline volumes"
 _EXACTLY_ONE = "must specify exactly one of inlineVolumeSpec and persistentVolumeName"
 
-#: A driver's volume that has no PersistentVolume.
+#: The rules for an inline CSI volume, which has no PersistentVolume.
 INLINE_VOLUME = TypeRules(
     "InlineVolumeSpec",
     rules=(

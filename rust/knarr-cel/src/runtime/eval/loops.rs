@@ -17,7 +17,7 @@ impl<'a> Evaluator<'a, '_> {
             run.variables.extend(second);
             let done = run.step(part, &mut found);
             run.variables.truncate(outside);
-            // The condition is tested once more, if there is another element.
+            // A loop that stops before its last element pays for one more test of its condition.
             if done? && left > 0 {
                 run.charge(part.kind.condition_cost())?;
             }
