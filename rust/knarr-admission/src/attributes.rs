@@ -50,7 +50,7 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// `apps/v1`
+    /// Formats the apiVersion, such as `apps/v1`.
     pub fn api_version(&self) -> String {
         if self.group.is_empty() { self.version.to_string() } else { format!("{}/{}", self.group, self.version) }
     }
@@ -70,7 +70,7 @@ pub struct Attributes<'a> {
     pub subresource: &'a str,
     /// The kind of `object`. For a subresource it may differ from the parent's, as Scale does.
     pub kind: Kind,
-    /// Empty for a cluster-scoped object. For a Namespace it is its name.
+    /// Empty for a cluster-scoped object, except that a Namespace has its own name here.
     pub namespace: &'a str,
     /// Empty if the name will be generated.
     pub name: &'a str,
@@ -78,7 +78,7 @@ pub struct Attributes<'a> {
     pub dry_run: bool,
     /// CreateOptions, UpdateOptions, PatchOptions or DeleteOptions, with apiVersion and kind.
     pub options: &'a Value,
-    /// With apiVersion and kind. None for a deletion.
+    /// The new object, with apiVersion and kind. None for a deletion.
     pub object: Option<&'a Value>,
     /// The stored object; None for a creation.
     pub old: Option<&'a Value>,

@@ -19,12 +19,12 @@ const BUDGET: u64 = 2_500_000;
 #[derive(Debug, Default)]
 pub struct Conditions {
     all: Vec<CompiledExpression>,
-    /// Conditions cannot use a policy's variables.
+    /// Always empty, because conditions cannot use a policy's variables.
     none: Variables,
 }
 
 impl Conditions {
-    /// The list `matchConditions` of a webhook.
+    /// Compiles a webhook's `matchConditions`.
     pub fn compile(match_conditions: &Value) -> Self {
         Self::compile_with(match_conditions, &Environment::new(false))
     }
@@ -41,7 +41,7 @@ impl Conditions {
 
     /// Whether all conditions are true for a request. `equivalent` is the version in which the webhook gets the object.
     ///
-    /// Errors: none is false, but some cannot be evaluated. With `failurePolicy: Ignore`, that counts as no match.
+    /// Fails if a condition cannot be evaluated and no other is false. `failurePolicy: Ignore` makes that a non-match.
     pub fn matches(
         &self,
         request: &Attributes<'_>,

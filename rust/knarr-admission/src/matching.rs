@@ -13,7 +13,7 @@ struct Rule {
     operations: Vec<Str>,
     groups: Vec<Str>,
     versions: Vec<Str>,
-    /// `pods`, `pods/log`, `*`, `pods/*`, `*/scale`
+    /// Patterns such as `pods`, `pods/log`, `*`, `pods/*` or `*/scale`.
     resources: Vec<Str>,
     /// The `resourceNames` of a policy. Empty matches all names.
     names: Vec<Str>,
@@ -41,7 +41,7 @@ pub enum MatchError {
     Selector(String),
 }
 
-/// The conditions of a webhook, or `matchConstraints` and `matchResources` of policies.
+/// The rules and selectors of a webhook, a policy (`matchConstraints`) or a binding (`matchResources`).
 #[derive(Debug)]
 pub struct Matcher {
     rules: Vec<Rule>,
@@ -97,18 +97,18 @@ impl Rule {
 /// The group of the objects that configure admission.
 pub const GROUP: &str = "admissionregistration.k8s.io";
 
-/// The objects that configure admission are not subject to it; otherwise a mistake in one could not be corrected.
+/// Whether the resource configures admission. Webhooks skip those, so that a broken webhook can be fixed.
 pub fn is_exempt(resource: &Resource) -> bool {
     resource.group == GROUP
 }
 
 impl Matcher {
-    /// The conditions of a webhook.
+    /// Compiles a webhook's rules and selectors.
     pub fn from_webhook(webhook: &Value) -> Self {
         Self::new(webhook, "rules")
     }
 
-    /// `matchConstraints` of a policy, or `matchResources` of a binding.
+    /// Compiles a policy's `matchConstraints` or a binding's `matchResources`.
     pub fn from_policy(constraints: &Value) -> Self {
         let mut matching = Self::new(constraints, "resourceRules");
         matching.all = matching.rules.is_empty();

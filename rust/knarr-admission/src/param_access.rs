@@ -33,7 +33,7 @@ fn spec_field<'v>(of: &'v Value, field: &str) -> Option<&'v Value> {
     of.path(&["spec", field]).filter(|part| !part.is_null())
 }
 
-/// Group and plural of a kind of parameters; `*` if it is not known.
+/// Returns the group and plural of a parameter kind. The plural is None if the kind is not served.
 fn resource(kind: &Kind, cluster: &dyn Cluster) -> (String, Option<String>) {
     (kind.group.to_string(), cluster.resource_of(kind).map(|(resource, _)| resource.plural.to_string()))
 }

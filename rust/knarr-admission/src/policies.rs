@@ -36,10 +36,10 @@ pub struct Policies(Vec<(Arc<Policy>, Vec<Binding>)>);
 #[derive(Debug)]
 struct Binding {
     name: String,
-    /// None matches every request that the policy matches.
+    /// The binding's `matchResources`. None matches every request that the policy matches.
     matching: Option<Matcher>,
     params: Option<ParamRef>,
-    /// Deny, Warn, Audit
+    /// The `validationActions`: any of Deny, Warn and Audit.
     actions: Vec<String>,
 }
 
@@ -48,7 +48,7 @@ struct ParamRef {
     name: String,
     namespace: String,
     selector: Result<LabelSelector, String>,
-    /// A request is denied if there are no such parameters.
+    /// Whether `parameterNotFoundAction` is Deny.
     required: bool,
 }
 
@@ -305,7 +305,7 @@ impl<'a> Evaluation<'a> {
             "expressionIndex": (failure.index as i64),
             "validationActions": (binding.actions.iter().collect::<Value>()),
         }]);
-        // Go's json package escapes HTML characters.
+        // Escape HTML characters, as Go's json package does.
         described.to_string().replace('<', "\\u003c").replace('>', "\\u003e").replace('&', "\\u0026")
     }
 

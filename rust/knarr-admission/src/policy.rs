@@ -12,7 +12,7 @@ use crate::conditions::Conditions;
 use crate::matching::Matcher;
 use crate::variables::{RequestVariables, authorize};
 
-/// The cost budget of all validations per request, in CEL's units. Audit annotations have an equal one.
+/// The CEL cost budget of all validations per request. Audit annotations get the same amount separately.
 const BUDGET: u64 = 10_000_000;
 /// The cost limit of one expression.
 const CALL_COST_MAX: u64 = 1_000_000;
@@ -21,11 +21,11 @@ const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 #[derive(Debug)]
 pub struct Policy {
     pub name: String,
-    /// The object from which it was compiled.
+    /// With `resource_version`, identifies the object that this policy was compiled from.
     pub uid: String,
     pub resource_version: String,
     pub matching: Matcher,
-    /// The kind of its parameters.
+    /// The policy's `paramKind`.
     pub params: Option<Kind>,
     /// `failurePolicy: Ignore`: evaluation errors are ignored.
     pub ignores_errors: bool,

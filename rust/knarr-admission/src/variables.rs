@@ -38,7 +38,7 @@ pub struct RequestVariables<'a> {
 }
 
 impl<'a> RequestVariables<'a> {
-    /// `resource` becomes `request.resource`.
+    /// Builds the variables, with the objects converted to `wanted`. `resource` becomes `request.resource`.
     pub fn new(request: &Attributes<'a>, wanted: &MatchedVersion, resource: &Resource, cluster: &dyn Cluster) -> Self {
         let same = wanted.kind == request.kind;
         let seen = |object: Option<&'a Value>| match object {
@@ -99,7 +99,7 @@ fn request_value(request: &Attributes<'_>, kind: &Kind, resource: &Resource) -> 
         "namespace": (request.namespace),
         "operation": (request.operation.as_str()),
     });
-    // Empty fields are absent, except for the uid, which only webhooks get.
+    // Omit empty fields, except the request's uid, which is always empty for CEL.
     for (fields, kept) in [(&mut info, ""), (&mut described, "uid")] {
         fields.make_map().retain(|name, field| name == kept || !field.is_empty());
     }

@@ -48,7 +48,7 @@ impl Target {
 #[derive(Debug)]
 pub struct Webhook {
     pub name: String,
-    /// The name of the object that contains it.
+    /// The name of the webhook configuration that defines this webhook.
     pub configuration: String,
     pub target: Arc<Target>,
     pub timeout: Duration,
@@ -59,7 +59,7 @@ pub struct Webhook {
     dry_run: bool,
     matching: Matcher,
     conditions: Conditions,
-    /// The version of the AdmissionReview: the first one in its list that we know.
+    /// The first supported entry of `admissionReviewVersions`.
     version: &'static str,
 }
 

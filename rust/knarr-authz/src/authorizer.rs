@@ -69,7 +69,7 @@ impl Permissions {
         let bindings = bindings.iter().map(|binding| (binding.clone(), OnceLock::new())).collect();
         let mut class = Self { bindings, ..Self::default() };
         for (namespace, mut rules) in scopes {
-            // Many bindings may name one role.
+            // Deduplicate the roles, because many bindings may name the same role.
             rules.sort_unstable_by_key(|role| role.as_ptr());
             rules.dedup_by(|one, other| Arc::ptr_eq(one, other));
             let grants = Grants::compile(rules.iter().flat_map(|rules| rules.iter()));
@@ -104,8 +104,7 @@ struct State {
     classes: HashMap<Vec<Key>, Arc<Permissions>, FixedState>,
 }
 
-/// The index and the decisions. It is shared between threads. A decision takes two read locks, and allocates memory
-/// only for subresources.
+/// Authorizes requests from any thread. A decision takes two read locks, and allocates memory only for subresources.
 pub struct Authorizer {
     state: RwLock<State>,
     graph: Graph,
@@ -115,7 +114,7 @@ pub struct Authorizer {
 }
 
 impl Authorizer {
-    /// `objects` is needed only when nodes read single pods and volumes.
+    /// Creates an authorizer without roles. Only the node authorizer uses `objects`.
     pub fn new(objects: Box<dyn Objects>) -> Self {
         Self {
             state: RwLock::default(),
@@ -126,7 +125,7 @@ impl Authorizer {
         }
     }
 
-    /// Updates a role or binding; None if it was deleted.
+    /// Adds or updates a role or binding, or removes it if `object` is None.
     pub fn apply(&self, kind: RbacKind, namespace: &str, name: &str, object: Option<&Value>) {
         let mut state = self.state.write();
         state.index.apply(kind, namespace, name, object);
@@ -197,8 +196,8 @@ impl Authorizer {
         scopes.filter_map(|binding| state.index.rules_of(binding)).flat_map(|rules| rules.to_vec()).collect()
     }
 
-    /// Whether `user` may write a role with these rules. This requires every rule itself, or the verb `escalate` on the
-    /// role.
+    /// Checks that `user` may write a role with these rules. The user must hold all of them, or have the verb
+    /// `escalate` on the role.
     pub fn check_role(&self, user: &User, namespace: &str, name: &str, rules: &[Rule]) -> Result<(), EscalationError> {
         let resource = if namespace.is_empty() { "clusterroles" } else { "roles" };
         if self.has_verb_on_role(user, "escalate", resource, namespace, name) {
@@ -207,8 +206,8 @@ impl Authorizer {
         self.check_rules(user, namespace, rules)
     }
 
-    /// Whether `user` may bind this role in `namespace`. This requires every rule of it, or the verb `bind` on it. A
-    /// role that does not exist can be bound only with that verb.
+    /// Checks that `user` may bind this role in `namespace`. The user must hold all of its rules, or have the verb
+    /// `bind` on it. A missing role can be bound only with that verb.
     pub fn check_binding(&self, user: &User, namespace: &str, role: &RoleRef) -> Result<(), EscalationError> {
         let resource = if role.cluster { "clusterroles" } else { "roles" };
         if self.has_verb_on_role(user, "bind", resource, namespace, &role.name) {

@@ -8,7 +8,7 @@ use hashbrown::HashMap;
 use crate::attributes::{Attributes, Target};
 use crate::rule::{Rule, url_matches};
 
-/// A set of verbs: a bit for each common one, and a list of text for others.
+/// The common verbs, each of which has a bit in `Verbs`. Other verbs are kept as strings.
 const VERBS: [&str; 12] = [
     "get",
     "list",
@@ -63,9 +63,9 @@ fn bit(verb: &str) -> Option<u16> {
 #[derive(Debug)]
 struct Grant {
     verbs: Verbs,
-    /// Empty: all groups.
+    /// The allowed API groups; empty allows all.
     groups: Vec<String>,
-    /// Empty: all names.
+    /// The allowed object names; empty allows all.
     names: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ const STEP_BYTES: usize = 64;
 
 /// The result of a comparison. The rules are covered only if it is complete and nothing is missing.
 pub(crate) struct Coverage {
-    /// Each has one resource and name with its missing verbs, or one URL and verb.
+    /// The missing permissions. Each rule has one resource and name with its verbs, or one URL and verb.
     pub missing: Vec<Rule>,
     pub complete: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) fn compare(held: &[Rule], requested: &[Rule]) -> Coverage {
 
 type Set<'a> = HashSet<&'a str, FixedState>;
 
-/// A held rule, indexed.
+/// A rule that the user holds, with its lists as hash sets.
 struct HeldRule<'a> {
     verbs: Set<'a>,
     groups: Set<'a>,
@@ -77,10 +77,10 @@ fn has(set: &Set<'_>, text: &str) -> bool {
     set.contains("*") || set.contains(text)
 }
 
-/// Its methods return None when the walk has reached a limit.
+/// The state of a coverage check. Its methods return None once a step or size limit is reached.
 #[derive(Default)]
 struct CoverageCheck<'a> {
-    /// By group, resource and name.
+    /// Missing verbs by (group, resource, name).
     missing_verbs: BTreeMap<(&'a str, &'a str, Option<&'a str>), Vec<&'a str>>,
     missing_urls: Vec<Rule>,
     missing_bytes: usize,
@@ -102,7 +102,7 @@ impl<'a> CoverageCheck<'a> {
         Some(())
     }
 
-    /// `held`: the rules that have this group, resource and verb.
+    /// Records the names that `held` does not cover. `held` is already filtered by group, resource and verb.
     fn check_names(&mut self, held: &[&HeldRule<'_>], permission: [&'a str; 3], names: &'a [String]) -> Option<()> {
         if held.iter().any(|held| held.names.is_empty()) {
             return Some(());

@@ -20,7 +20,7 @@ pub enum RbacKind {
 }
 
 impl RbacKind {
-    /// From the plural in a store key or URL.
+    /// Parses the plural in a store key or URL.
     pub fn from_plural(plural: &str) -> Option<Self> {
         Some(match plural {
             "roles" => Self::Role,
@@ -35,7 +35,7 @@ impl RbacKind {
 /// The role that a binding grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleRef {
-    /// ClusterRole rather than Role.
+    /// Whether the role is a ClusterRole.
     pub cluster: bool,
     pub name: String,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Binding {
 pub(crate) struct Index {
     roles: HashMap<Key, Arc<[Rule]>, FixedState>,
     bindings: HashMap<Key, Binding, FixedState>,
-    /// `u:NAME` or `g:GROUP` to the bindings that name it.
+    /// Maps `u:NAME` or `g:GROUP` to the bindings that name that subject.
     by_subject: HashMap<String, BTreeSet<Key>, FixedState>,
 }
 

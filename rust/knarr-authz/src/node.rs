@@ -74,9 +74,9 @@ pub(crate) struct Graph(RwLock<GraphState>);
 #[derive(Default)]
 struct GraphState {
     nodes: HashMap<String, CacheEntry, FixedState>,
-    /// Equal sets are stored once.
+    /// Interned reference sets, shared between nodes.
     shared: HashSet<References, FixedState>,
-    /// The number of times that a node's pods were read.
+    /// The sequence number of the latest load of any node's pods.
     readings: u64,
 }
 
@@ -135,13 +135,13 @@ impl GraphState {
     }
 }
 
-/// The node's name, if the user is one: in group `system:nodes`, with a name like `system:node:NAME`.
+/// The node's name, if the user is in the group `system:nodes` and is named `system:node:NAME`.
 pub fn node_of(user: &User) -> Option<&str> {
     let name = user.name.strip_prefix(NODE_PREFIX)?;
     user.groups.iter().any(|group| group == NODES).then_some(name)
 }
 
-/// Allowed, or the reason why this authorizer has no opinion.
+/// Authorizes a node's request. An error means no opinion, and holds the reason.
 pub(crate) fn authorize(
     graph: &Graph,
     objects: &dyn Objects,
@@ -285,7 +285,7 @@ fn is_volume_secret(objects: &dyn Objects, node: &str, namespace: &str, name: &s
     };
     let pods = objects.pods_of_node(node);
     pods.iter().flat_map(references_of_pod).filter(|used| used.kind == ReferenceKind::Claim).any(|claim| {
-        // A claim can name any volume, so only the volume's own reference counts.
+        // Check the volume's `claimRef` too, because a claim can name any volume.
         objects.volume_of_claim(&claim.namespace, &claim.name).is_some_and(|volume| {
             names(volume.path(&["spec", "claimRef"]), &claim.namespace, &claim.name)
                 && ["nodeStageSecretRef", "nodePublishSecretRef", "nodeExpandSecretRef"]

@@ -91,7 +91,7 @@ impl Rule {
         }
     }
 
-    /// `{APIGroups:["apps"], Resources:["deployments"], Verbs:["get"]}`
+    /// Formats the rule as in `{APIGroups:["apps"], Resources:["deployments"], Verbs:["get"]}`.
     pub fn compact_string(&self) -> String {
         let fields = [
             ("APIGroups", &self.groups),

@@ -1,4 +1,4 @@
-//! What webhooks' conditions and policies may read of the cluster.
+//! Gives match conditions and admission policies read access to the cluster.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Tells the audit log what only the machinery learns about a request: its decoded body, and what admission has noted.
+//! Passes a request's decoded body and its admission annotations to the audit log.
 
 use knarr_admission::Webhook;
 use knarr_value::{Value, json, value};
@@ -8,7 +8,7 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 
 impl Machinery {
-    /// Whether the current request is audited. If not, notes about it are dropped.
+    /// Whether the current request is audited. If not, its audit annotations are dropped.
     pub(crate) fn is_audited(&self) -> bool {
         self.guard.get().is_some_and(|guard| guard.is_audited())
     }
@@ -46,7 +46,7 @@ impl Machinery {
         self.annotate(annotations);
     }
 
-    /// An optional webhook could not be asked. role: `mutation` or `validating`.
+    /// Records that a webhook failed under `failurePolicy: Ignore`. `role` is `mutation` or `validating`.
     pub(crate) fn annotate_failed_open(&self, webhook: &Webhook, role: &str, place: &str) {
         self.annotate(vec![(format!("failed-open.{role}.webhook.admission.k8s.io/{place}"), webhook.name.clone())]);
     }

@@ -1,6 +1,5 @@
-//! Updates objects that show counters, such as a ResourceQuota, whose status shows the usage of its namespace. The
-//! leader does this once a second. Writers that add to a counter do not update the object themselves, because then
-//! concurrent writes would conflict.
+//! Publishes counters in object statuses, such as a namespace's usage in its ResourceQuota. The leader does this once a
+//! second. Writers that add to a counter do not update the object themselves, because concurrent writes would conflict.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +20,7 @@ use crate::write::allocate::key_of;
 use crate::write::commit::{ExtraOps, Reads};
 use crate::write::count::counter_value;
 
-/// Updates all objects that show counters.
+/// Writes the current counter values to all objects that report them. Only the leader does this.
 pub(crate) async fn publish_usage(machinery: &Arc<Machinery>) {
     let standing = machinery.store.standing();
     if !standing.leads {
@@ -83,7 +82,7 @@ async fn publish_object_usage(
     Ok(())
 }
 
-/// The request for which plugins count a stored object.
+/// Builds a synthetic create request, so that plugins can compute a stored object's usage.
 fn create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) -> AdmissionRequest<'a> {
     AdmissionRequest {
         operation: Operation::Create,
@@ -98,7 +97,7 @@ fn create_request<'a>(entry: &'a KindEntry, namespace: &'a str, user: &'a User) 
     }
 }
 
-/// Returns how much of an object's counters terminating pods have released.
+/// Returns the usage that terminating pods have released from this object's counters.
 fn lapsed(
     machinery: &Machinery,
     teller: &KindEntry,

@@ -30,13 +30,13 @@ impl Machinery {
         response
     }
 
-    /// The same for callers in this process, who inspect a refusal themselves.
+    /// Like `handle`, but returns errors as a `Status`, for in-process callers.
     pub fn try_handle(&self, request: Request) -> BorrowedFuture<'_, Result<Response, Status>> {
         Box::pin(async move {
             let seen = self.revision();
             let mut answered = self.route(&request).await;
-            // The transaction checks an accepted write, whatever this member knew. It does not check a refused one, so the
-            // refusal must be based on current state. Reads ensure that before they read.
+            // Retry a rejected write if this member's state was stale. Accepted writes are checked by their
+            // transaction, and reads catch up before they start.
             if let Err(refused) = &answered
                 && request.verb.mutates()
                 && (400..500).contains(&refused.code)
@@ -86,8 +86,7 @@ impl Machinery {
         if self.store.standing().serves {
             self.served.store(second, Ordering::Relaxed);
         } else if second >= self.served.load(Ordering::Relaxed) + LEADERLESS_SECONDS {
-            // No more events would arrive, and the client would not know. It continues at another member, from its last
-            // position.
+            // End all watches, which would otherwise stall silently. Their clients then resume at another member.
             self.hub.end_watches();
         }
         self.hub.tick();

@@ -1,4 +1,5 @@
-//! The traits for what the machinery cannot do itself. [`Hooks`] is for rules that a declaration cannot express. Hooks are called in batches.
+//! Interfaces to the host: hooks, webhooks and authorization. [`Hooks`] runs, in batches, the rules that a kind's
+//! declaration cannot express.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,7 @@ pub enum RequestBody<'a> {
 #[derive(Clone, Debug)]
 pub struct HookCall {
     pub kind: Arc<KindEntry>,
-    /// Exactly one step.
+    /// The step to run. Exactly one flag is set.
     pub step: HookSteps,
     pub operation: Verb,
     pub namespace: Str,
@@ -45,7 +46,7 @@ pub struct HookCall {
 /// return warnings.
 #[derive(Clone, Debug, Default)]
 pub struct HookResult {
-    /// `None`: unchanged.
+    /// The changed object, or None if the hook left it unchanged.
     pub object: Option<Value>,
     pub errors: Vec<FieldError>,
     pub warnings: Vec<String>,
@@ -70,7 +71,7 @@ pub trait Guard: Send + Sync {
     /// Whether an update or apply may create its object. The request was authorized only for its own verb.
     fn may_create(&self, request: &Request) -> Result<(), Status>;
 
-    /// Whether a user may do something, for conditions and policies that ask.
+    /// Runs an authorization check for a match condition or a policy.
     fn authorize(&self, user: &User, access: &Access<'_>) -> Verdict;
 
     /// Adds annotations to the audit events of the current request.
@@ -83,7 +84,7 @@ pub trait Guard: Send + Sync {
     fn received(&self, body: RequestBody<'_>);
 }
 
-/// No hooks at all: a kind that declares one cannot be served with it.
+/// A [`Hooks`] implementation that fails every call, for servers whose kinds declare no hooks.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoHooks;
 

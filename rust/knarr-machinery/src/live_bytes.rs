@@ -8,13 +8,13 @@ use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, live_bytes}
 use knarr_value::stored;
 use parking_lot::Mutex;
 
-/// The keys of Events, in both of their groups.
+/// The key prefix of Events, shared by both of their API groups.
 pub(crate) const EVENTS: &[u8] = b"core/events/";
 pub(crate) const EVENTS_END: &[u8] = b"core/events0";
 /// The most that a deletion adds to an object: a timestamp, a grace period and a finalizer.
 const DELETION_MARK_BYTES: isize = 128;
 
-/// From `GROUP/PLURAL/NAMESPACE/NAME`. Empty if the object has no namespace, or the record is no object.
+/// The namespace in a key `GROUP/PLURAL/NAMESPACE/NAME`. Empty for cluster-scoped objects and internal keys.
 pub(crate) fn namespace_of(key: &[u8]) -> &[u8] {
     let mut segments = key.split(|byte| *byte == b'/');
     match segments.next() {
@@ -27,7 +27,7 @@ pub(crate) fn is_deleting(value: &[u8]) -> bool {
     stored::decode(value).is_ok_and(|object| object.is_deleting())
 }
 
-/// The sums are signed, because a deletion may be counted before the walk has added its record.
+/// A namespace's byte counts. Signed, because a deletion may arrive before the initial scan adds its record.
 #[derive(Clone, Copy, Default, PartialEq)]
 struct NamespaceSum {
     bytes: isize,
@@ -59,7 +59,7 @@ impl Sums {
     }
 }
 
-/// The bytes at a revision, plus the changes after it.
+/// Byte counts that start from a scan of the store and then follow its changes.
 pub(crate) struct LiveBytes {
     counts_events: bool,
     state: Mutex<(Revision, Sums)>,
@@ -78,7 +78,7 @@ impl LiveBytes {
         let counter = Arc::new(Self { counts_events, state: Mutex::default() });
         store.subscribe(counter.clone());
         loop {
-            // Not read under the lock, which the store takes while it applies a change.
+            // Read the revision before locking, because the store takes this lock while it applies a change.
             let applied = store.revision(KeySpace::Cluster);
             let revision = {
                 let mut state = counter.state.lock();

@@ -30,7 +30,7 @@ use crate::registry::{INDEXED_FIELD, KindEntry, Registry};
 use crate::status::Status;
 use crate::terminating::TerminatingPods;
 
-/// The parts that a [`Machinery`] needs.
+/// The dependencies of a [`Machinery`].
 pub struct Parts {
     pub store: Arc<dyn Store>,
     pub hub: Arc<Hub>,
@@ -40,7 +40,7 @@ pub struct Parts {
     pub types: Arc<TypeTable>,
 }
 
-/// Verbs on objects. All requests share it. It holds no lock while it works, except for a few random numbers.
+/// Executes API verbs, shared by all requests. It holds no lock while it works, except to draw random numbers.
 pub struct Machinery {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) hub: Arc<Hub>,
@@ -56,14 +56,14 @@ pub struct Machinery {
     pub(crate) ages: Ages,
     pub(crate) quota: Quota,
     pub(crate) terminating: Arc<TerminatingPods>,
-    /// Objects as protobuf.
+    /// Cached protobuf encodings of objects.
     pub(crate) messages: EncodingCache,
     pub(crate) parsed: ObjectCache,
     pub(crate) lists: ListCache,
     pub(crate) renewals: Renewals,
     /// Serializes writers of the registry; readers never wait.
     changing: Mutex<()>,
-    /// The last second with a leader.
+    /// The last second of the clock in which the cluster had a leader.
     pub(crate) served: AtomicU64,
 }
 
@@ -138,7 +138,7 @@ impl Machinery {
         self.configurations.invalidate(); // their kinds may be among the changed ones
     }
 
-    /// The table without a kind. Its other versions share the hub's data, which is rebuilt.
+    /// Returns the registry without `old`, and re-registers the kind's other versions with the hub.
     fn without(&self, registry: &Registry, old: &Arc<KindEntry>) -> Arc<Registry> {
         self.hub.unregister(old.resource);
         let mut left = registry.without(old);
@@ -150,7 +150,7 @@ impl Machinery {
         Arc::new(left)
     }
 
-    /// A kind with its resource in the hub, which reads the stored objects for its index.
+    /// Registers a kind with the hub, builds its index from the stored objects, and returns its entry.
     fn entry(&self, compiled: Arc<CompiledKind>, registry: &Registry) -> Arc<KindEntry> {
         let prefix = KindEntry::prefix_of(&compiled);
         // Watchers are looked up by these fields. All other selectable fields are compared one by one.
@@ -168,13 +168,12 @@ impl Machinery {
         Arc::new(KindEntry::new(compiled, resource, prefix, registry.generation(), forms.unwrap_or_default()))
     }
 
-    /// Sets the guard, which is asked last about every write. Only the first one is accepted. Without one, nothing is
-    /// refused.
+    /// Sets the guard that has the last word on every write. Later calls are ignored. Without a guard, all writes pass.
     pub fn set_guard(&self, guard: Arc<dyn Guard>) {
         self.guard.get_or_init(|| guard);
     }
 
-    /// Sets how webhooks are called. Only the first one is accepted. Without one, none can be called.
+    /// Sets the webhook client. Later calls are ignored. Without a client, all webhook calls fail.
     pub fn set_webhooks(&self, webhooks: Arc<dyn Webhooks>) {
         self.webhooks.get_or_init(|| webhooks);
     }
@@ -201,7 +200,7 @@ impl Machinery {
         self.configurations.peek(|configured| configured.may_evaluate_cel(group, plural)).unwrap_or(true)
     }
 
-    /// Notes for the audit log about the current request.
+    /// Adds audit annotations to the current request.
     pub(crate) fn annotate(&self, annotations: Vec<(String, String)>) {
         if let Some(guard) = self.guard.get().filter(|_| !annotations.is_empty()) {
             guard.annotate(annotations);
@@ -230,8 +229,8 @@ impl Machinery {
         self.store.revision(KeySpace::Cluster)
     }
 
-    /// Whether a decision based on revision `seen` may have missed something that was acknowledged before this call.
-    /// After this returns, the member has applied all of that, so decide again. A single member never misses anything.
+    /// Catches up with all writes acknowledged before this call, and returns whether any is newer than `seen`. If so,
+    /// the caller must decide again. Always false in a single-member cluster.
     ///
     /// Errors: 503 if there is no leader.
     pub async fn is_stale_since(&self, seen: Revision) -> Result<bool, Status> {
@@ -279,8 +278,8 @@ impl Machinery {
         self.store.barrier().await.map_err(|error| self.store_status(&error))
     }
 
-    /// Waits until this member may respond to a read: from the newest state, or (`at_least`) from a revision or a later
-    /// one; 0 allows any state. Returns the revision that it has reached.
+    /// Waits until this member can serve a read, and returns its revision. `at_least` is the minimum revision: None
+    /// requires the latest state, and 0 accepts any.
     ///
     /// Errors: 504 for a revision that does not exist yet, like kube-apiserver's cache; 503 if nobody leads.
     pub(crate) async fn wait_for_revision(&self, at_least: Option<u64>) -> Result<Revision, Status> {
@@ -290,7 +289,7 @@ impl Machinery {
             return Ok(here);
         }
         let current = match self.store.barrier().await {
-            // Older state would be acceptable, but this member does not have it yet.
+            // Without a leader, use the local revision, so that the check below reports a 504.
             Err(StoreError::NoLeader) if at_least.is_some() => here,
             reached => reached.map_err(|error| self.store_status(&error))?,
         };
@@ -316,24 +315,24 @@ impl Machinery {
             StoreError::TooLarge { .. } => Status::too_large_for_store(),
             StoreError::NoLeader => Status::unavailable("etcdserver: no leader"),
             StoreError::QuotaExceeded | StoreError::External { .. } => Status::unavailable(error.to_string()),
-            // Not "failed": a client would then write again, although its first write may have succeeded.
+            // Report a timeout rather than a failure, because the write may have succeeded.
             StoreError::OutcomeUnknown => Status::timeout("request did not complete within the allotted timeout"),
             StoreError::Superseded { .. } => Status::superseded(error),
             other => Status::internal(other),
         }
     }
 
-    /// The number of updates that differed from the previous one only in the time, and were not processed again.
+    /// The number of updates served by the renewal fast path.
     pub fn renewals(&self) -> u64 {
         self.renewals.count.load(Ordering::Relaxed)
     }
 
-    /// Whole seconds of the clock.
+    /// The monotonic clock, in whole seconds.
     pub(crate) fn second(&self) -> u64 {
         self.clock.now().0 / 1_000_000_000
     }
 
-    /// Random bits from the given generator.
+    /// Returns 64 random bits from the injected generator.
     pub(crate) fn random(&self) -> u64 {
         self.rng.lock().next_u64()
     }

@@ -16,7 +16,7 @@ const STEP_BYTES_MIN: usize = 4 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaUsage {
     pub quota: usize,
-    /// Live records except Events.
+    /// Bytes of live records, excluding Events.
     pub used: usize,
     pub events: usize,
     pub events_max: usize,
@@ -31,12 +31,12 @@ impl QuotaUsage {
 
 pub(crate) struct Quota {
     pub bytes: AtomicUsize,
-    /// Where the reserve begins.
+    /// The usage in bytes at which the reserve begins.
     pub floor: AtomicUsize,
-    /// What the writes in progress may add: to objects, and to Events.
+    /// Bytes that in-flight writes may add: `[objects, Events]`.
     pub pending: [AtomicUsize; 2],
     pub events: Arc<LiveBytes>,
-    /// The other objects. Counting them by namespace begins only when the store is two thirds full.
+    /// Per-namespace sizes of everything but Events. Tracked only once the store is two thirds full.
     pub objects: OnceLock<Arc<LiveBytes>>,
     /// A leaky bucket of written bytes for each namespace.
     pub recent_writes: Mutex<BTreeMap<Vec<u8>, usize>>,
@@ -48,7 +48,7 @@ pub(crate) struct Quota {
 pub(crate) struct PendingBytes<'a>(&'a AtomicUsize, usize);
 
 impl<'a> PendingBytes<'a> {
-    /// Also returns the bytes of the other writes.
+    /// Adds `bytes` to the counter. Returns the guard and the counter's previous value.
     pub fn add(to: &'a AtomicUsize, bytes: usize) -> (Self, usize) {
         (Self(to, bytes), to.fetch_add(bytes, Ordering::Relaxed))
     }
@@ -78,10 +78,10 @@ impl Quota {
         }
     }
 
-    /// Where the reserve begins now.
+    /// Updates and returns the usage at which the reserve begins.
     pub fn floor(&self, usage: &QuotaUsage) -> usize {
         let known = self.floor.load(Ordering::Relaxed);
-        // No write that was checked here gets that far. This member has caught up, or another one has no quota.
+        // Raise the floor if usage is beyond the reserve: this member caught up, or another has no quota.
         let outgrown = usage.used > known.saturating_add(5 * step(usage.quota));
         let floor = if outgrown { usage.used } else { known.min(usage.used) }.max(usage.quota);
         if floor != known {

@@ -13,22 +13,22 @@ use knarr_watch::ResourceId;
 use crate::status::Resource;
 use crate::versions::ServedVersions;
 
-/// The field with an index for lists, for kinds that can be selected by it.
+/// The only field that is indexed for lists.
 pub(crate) const INDEXED_FIELD: &str = "spec.nodeName";
 
 /// A compiled kind, with everything needed to serve it.
 #[derive(Debug)]
 pub struct KindEntry {
     pub compiled: Arc<CompiledKind>,
-    /// Its stored objects in the hub.
+    /// The hub's id for the kind's stored objects.
     pub resource: ResourceId,
-    /// `v1`, `apps/v1`.
+    /// Such as `v1` or `apps/v1`.
     pub api_version: Str,
-    /// `<group or "core">/<plural>/` of the stored form.
+    /// The key prefix of the stored objects: `<group or "core">/<plural>/`.
     pub prefix: Bytes,
     /// Unique for each added kind, so that a replaced kind does not share encoders with its successor.
     pub serial: u64,
-    /// `{"kind":"Pod","apiVersion":"v1",`
+    /// The JSON prefix of every object, such as `{"kind":"Pod","apiVersion":"v1",`.
     pub(crate) head: String,
     /// All versions whose objects are stored under the prefix.
     pub(crate) forms: Arc<ServedVersions>,
@@ -83,7 +83,7 @@ impl KindEntry {
         self.forms.with_schema(&self.compiled, with)
     }
 
-    /// The name of the kind in errors about its content: group and kind of the stored form.
+    /// The group and kind of the storage version, which validation errors name.
     pub(crate) fn stored_kind(&self) -> (&str, &str) {
         match &self.compiled.storage {
             Some(storage) => (&storage.group, &storage.kind),
@@ -130,7 +130,7 @@ impl KindEntry {
         if self.compiled.namespaced && !namespace.is_empty() {
             let mut to = self.key(namespace, "").to_vec();
             let from = Bytes::copy_from_slice(&to);
-            // '/' + 1: the end of the names in this namespace.
+            // Replace the trailing '/' with '0', the next byte, to get the exclusive end of the range.
             if let Some(last) = to.last_mut() {
                 *last = b'0';
             }
@@ -144,7 +144,7 @@ impl KindEntry {
     }
 }
 
-/// All kinds.
+/// All served kinds, indexed by URL path and by kind.
 #[derive(Clone, Debug, Default)]
 pub struct Registry {
     by_path: HashMap<(Str, Str, Str), Arc<KindEntry>>,
@@ -154,23 +154,23 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// By the segments of a path: `("apps", "v1", "deployments")`; the core group is empty.
+    /// Finds a kind by its URL segments, such as `("apps", "v1", "deployments")`. The core group is empty.
     pub fn find(&self, group: &str, version: &str, plural: &str) -> Option<&Arc<KindEntry>> {
         self.by_path.get(&(Str::from(group), Str::from(version), Str::from(plural)))
     }
 
-    /// By apiVersion's parts and kind.
+    /// Finds a kind by group, version and kind name.
     pub fn by_kind(&self, group: &str, version: &str, kind: &str) -> Option<&Arc<KindEntry>> {
         self.by_kind.get(&(Str::from(group), Str::from(version), Str::from(kind)))
     }
 
-    /// Any version of a resource, the stored one first.
+    /// Finds the storage version of a resource, or else any served version.
     pub fn stored(&self, group: &str, plural: &str) -> Option<&Arc<KindEntry>> {
         let of = |entry: &&Arc<KindEntry>| entry.compiled.group == group && entry.compiled.plural == plural;
         self.all.iter().filter(of).find(|entry| entry.compiled.is_stored()).or_else(|| self.all.iter().find(of))
     }
 
-    /// In the order they were added.
+    /// Iterates over the kinds in the order in which they were added.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<KindEntry>> {
         self.all.iter()
     }

@@ -17,7 +17,7 @@ use crate::status::Status;
 #[derive(Default)]
 pub(crate) struct ReleasedUsage {
     amounts: BTreeMap<String, i64>,
-    /// The keys and revisions of these pods.
+    /// The keys and revisions of the pods that released the usage.
     pub pods: Vec<(Bytes, Revision)>,
 }
 

@@ -54,7 +54,7 @@ impl Verb {
         })
     }
 
-    /// Whether it writes.
+    /// Whether the verb changes objects.
     pub fn mutates(self) -> bool {
         !matches!(self, Verb::Get | Verb::List | Verb::Watch)
     }
@@ -105,13 +105,13 @@ pub struct Options {
     pub pretty: bool,
     /// `includeObject` of a Table: None, Metadata (default) or Object.
     pub include_object: Str,
-    /// A write happens only if the leader's term is still this one, because that leader decided on it. Set by a header,
-    /// never by the query.
+    /// The Raft term of the leader that decided on this write, which fails in any other term. Set by a header, never by
+    /// the query.
     pub term: Option<Term>,
     /// The write is a step of a request that webhooks and policies have already admitted, such as an eviction. They are
     /// not asked again. Only the server sets this.
     pub reviewed: bool,
-    /// The connection of the watches: bookmarks of one connection are due in the same second
+    /// Identifies the connection, so that its watches get their bookmarks in the same second
     /// ([`knarr_watch::WatchSpec::turn`]).
     pub turn: u32,
     /// The request's User-Agent. Its part before the first `/` is the default name of the field manager.
@@ -187,7 +187,7 @@ impl Options {
         Value::Map(out)
     }
 
-    /// How old the state for a read may be, given a numeric `resourceVersion`: None for the newest state, 0 for any.
+    /// The minimum revision for a read, given the parsed `resourceVersion`. None requires the latest state.
     pub(crate) fn min_revision(&self, revision: u64) -> Option<u64> {
         (!self.resource_version.is_empty()).then_some(revision)
     }
@@ -226,7 +226,7 @@ fn integer(value: &str) -> Result<i64, Status> {
     })
 }
 
-/// The text format of a response.
+/// The wire encoding of a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Encoding {
     #[default]
@@ -235,7 +235,7 @@ pub enum Encoding {
     Protobuf,
 }
 
-/// The contents of a response.
+/// Whether a response holds full objects, a Table or only metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Form {
     #[default]

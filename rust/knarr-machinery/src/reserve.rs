@@ -8,13 +8,13 @@
 //!   |------ Ordinary --------|--Update--|--Components--|--Cleanup--|--Masters--|
 //! ```
 //!
-//! If the store is larger than all that, because the quota was lowered, the reserve begins at its size, and follows it
-//! down. Events have a quarter of the quota in addition. Nothing here is part of the log: each member checks the writes
+//! If a lowered quota leaves the store beyond all levels, the reserve begins at the store's size and moves down as the
+//! store shrinks. Events get an extra quarter of the quota. None of this is replicated: each member checks the writes
 //! that it proposes.
 //!
-//! Before the store is full, a namespace may take only a multiple of what it leaves free. So one alone gets eight
-//! ninths of the quota, and the largest one is the first whose writes are refused. The bytes that marking its
-//! objects for deletion would add do not count as free.
+//! Before the store is full, a namespace may use at most a multiple of the free space. A single namespace thus gets
+//! eight ninths of the quota, and the largest namespace is refused first. The bytes needed to mark its objects for
+//! deletion do not count as free.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,26 +33,26 @@ use crate::status::Status;
 
 /// The most that one write takes from the reserve: enough for a status with its managedFields.
 const RESERVED_WRITE_BYTES_MAX: usize = 32 << 10;
-/// The smallest watch ring: the largest change weighs 4.5 MiB.
+/// The minimum size of a watch ring. It must hold the largest change, 4.5 MiB.
 const RING_BYTES_MIN: usize = 8 << 20;
-/// What a host needs to join, to be removed and to rotate keys.
+/// Key prefixes of the Secrets needed to add or remove a host and to rotate keys.
 const HOST_CREDENTIAL_PREFIXES: [&[u8]; 2] =
     [b"core/secrets/kube-system/knarr-", b"core/secrets/kube-system/bootstrap-token-"];
-/// What nodes and controllers create in order to run.
+/// Key prefixes of the objects that nodes and controllers must create to run.
 const COMPONENT_PREFIXES: [&[u8]; 4] = [
     b"core/nodes/",
     b"storage.k8s.io/csinodes/",
     b"coordination.k8s.io/leases/kube-node-lease/",
     b"coordination.k8s.io/leases/kube-system/",
 ];
-/// A controller creates its ServiceAccount before its first write, which may be a deletion.
+/// Controllers' ServiceAccounts. They count as cleanup, because a controller needs its account to delete.
 const CONTROLLER_ACCOUNT_PREFIX: &[u8] = b"core/serviceaccounts/kube-system/";
 const LEASES: &[u8] = b"coordination.k8s.io/leases/";
-/// How many times the free space one namespace may take. Updates and Events may go twice as far, a cleanup four times.
+/// A namespace's size limit, as a multiple of the free space. Doubled for updates and Events, quadrupled for cleanup.
 const SHARE_FACTOR: usize = 8;
 /// One namespace needs at least this long to write as many bytes as the history holds.
 const HISTORY_FILL_SECONDS: usize = 10;
-/// What each namespace may write in a second while the history waits for its compaction.
+/// Bytes per second that each namespace may write while the history awaits compaction.
 const OVERDRAFT_BYTES_MAX: usize = 256 << 10;
 /// A tenant's writes up to this size, such as Leases, are limited only by its request rate.
 pub(crate) const UNMETERED_BYTES_MAX: usize = 2 << 10;
@@ -111,7 +111,7 @@ impl Put<'_> {
         new.saturating_sub(self.old.map_or(0, |old| live_bytes(self.key, &old.value)))
     }
 
-    /// This happens once in the life of an object, and the namespace's share has left room for it.
+    /// Whether the put marks the object for deletion. That happens once, and the namespace's share allows for it.
     fn begins_deletion(&self) -> bool {
         is_deleting(self.value) && self.old.is_some_and(|old| !is_deleting(&old.value))
     }
@@ -178,7 +178,7 @@ impl Machinery {
         self.charge_write_rate(put)?;
         let seen = self.revision();
         match self.try_reserve(put) {
-            // Another member may have acknowledged a deletion that this one had not applied yet.
+            // Retry after catching up, because a deletion at another member may have freed space.
             Err(_) if self.is_stale_since(seen).await? => self.try_reserve(put),
             reserved => reserved,
         }
@@ -241,7 +241,7 @@ impl Machinery {
         let sizes = self.store.usage(KeySpace::Cluster);
         let usage = self.quota_usage_of(sizes.live_bytes);
         let (floor, step) = (self.quota.floor(&usage), step(usage.quota));
-        // Writers can outrun compaction, and a snapshot holds it up. History may then take what objects leave unused.
+        // Throttle writers when compaction lags, as during a snapshot. History may also use the unused quota.
         let history_max = 2 * self.history_bytes_max();
         if sizes.history_bytes > history_max.saturating_add(floor.saturating_sub(usage.used))
             && !put.begins_deletion()
@@ -254,7 +254,7 @@ impl Machinery {
         let (growth, is_event) = (put.growth(), put.key.starts_with(EVENTS));
         let (pending, others) = PendingBytes::add(&self.quota.pending[usize::from(is_event)], growth);
         let (used, max) = if is_event { (usage.events, usage.events_max) } else { (usage.used, usage.quota) };
-        // Below this, no namespace can be beyond its share, even if deletion marks add a third to its objects.
+        // Check shares only above two thirds. Below that none is exceeded, even if deletion marks add a third.
         if growth > 0 && used < max && used + others + growth > max / 3 * 2 {
             self.check_share(put, used, others + growth, max)?;
         }
@@ -276,7 +276,7 @@ impl Machinery {
         if used + others + growth <= floor.saturating_add(steps * step) { Ok(pending) } else { Err(full(&usage)) }
     }
 
-    /// adding: the bytes of this put and of the others in progress. Errors: its namespace would leave too little free.
+    /// Fails if the put's namespace would exceed its share. `adding` includes the other in-flight writes.
     fn check_share(&self, put: &Put<'_>, used: usize, adding: usize, max: usize) -> Result<(), Status> {
         let Some(namespace) = put.charged_namespace() else { return Ok(()) };
         let free = max.saturating_sub(used + adding);
@@ -293,7 +293,7 @@ impl Machinery {
         let objects = self.quota.objects.get_or_init(|| LiveBytes::of_objects(&*self.store));
         let taken = objects.in_namespace(namespace);
         let free = free.saturating_sub(objects.deletion_marks(namespace));
-        // The priority takes long to compute, and matters only beyond the smallest share.
+        // Check the smallest share first, to avoid computing the priority, which is slow.
         if taken <= free.saturating_mul(SHARE_FACTOR) {
             return Ok(());
         }
@@ -314,8 +314,8 @@ impl Machinery {
         )))
     }
 
-    /// If Events are close to their limit: by namespace, the revision up to which they are deleted. That leaves three
-    /// quarters of the limit, and cuts the largest namespaces to the same size.
+    /// When Events near their limit, returns for each namespace the revision up to which to delete them. That trims the
+    /// largest namespaces to equal size, and the total to three quarters of the limit.
     pub(crate) fn surplus_events(&self) -> BTreeMap<Bytes, Revision> {
         let (usage, mut surplus, mut events) = (self.quota_usage(), BTreeMap::new(), Vec::new());
         let mut note = |key: &Bytes, record: &Arc<Record>| {
@@ -327,7 +327,7 @@ impl Machinery {
         {
             return surplus;
         }
-        // The rank of an Event is its size together with the newer ones of its namespace.
+        // Rank each Event by its size plus the sizes of all newer Events in its namespace.
         let mut ranked = Vec::with_capacity(events.len());
         for of_namespace in events.chunk_by_mut(|one, next| one.0 == next.0) {
             of_namespace.sort_unstable_by_key(|(_, revision, _)| *revision);

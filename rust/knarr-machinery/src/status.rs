@@ -36,7 +36,7 @@ pub struct Details {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub code: u16,
-    /// `Failure` or, for a successful delete, `Success`.
+    /// Whether `status` is `Success` rather than `Failure`.
     pub success: bool,
     pub reason: Cow<'static, str>,
     pub message: String,
@@ -87,7 +87,7 @@ impl Status {
         Self::failure(code, reason, message, Some(details))
     }
 
-    /// A failure that somebody else has written, such as a webhook.
+    /// Parses a failure Status from an external source, such as a webhook.
     pub fn from_value(status: &Value) -> Self {
         let text = |at: &Value, field: &str| at.str_at(&[field]).to_owned();
         let number = |at: &Value, field: &str| at.get(field).and_then(Value::as_i64).unwrap_or(0);
@@ -147,7 +147,7 @@ impl Status {
         Self::of(404, "NotFound", resource, name, format!("{resource} \"{name}\" not found"))
     }
 
-    /// An unknown path: Go's text for an unknown resource.
+    /// 404 for an unknown path, with kube-apiserver's text.
     pub fn no_such_path() -> Self {
         Self::failure(
             404,
@@ -157,13 +157,13 @@ impl Status {
         )
     }
 
-    /// The path exists, but does not support the method.
+    /// 405 for a path that does not support the method.
     pub fn no_such_method() -> Self {
         let message = "the server does not allow this method on the requested resource".to_owned();
         Self::failure(405, "MethodNotAllowed", message, Some(Details::default()))
     }
 
-    /// None of the accepted media types is supported. `available`: the supported ones, separated by commas.
+    /// 406 if no accepted media type is supported. `available` lists the supported types, comma-separated.
     pub fn no_such_representation(available: &str) -> Self {
         let message = format!("406: Not Acceptable\n\nAvailable representations: {available}");
         Self::failure(406, "NotAcceptable", message, Some(Details::default()))
@@ -173,7 +173,7 @@ impl Status {
         Self::of(409, "AlreadyExists", resource, name, format!("{resource} \"{name}\" already exists"))
     }
 
-    /// All generated names already exist.
+    /// 409 if every name tried for a generateName already exists.
     pub fn generate_name_conflict(resource: Resource<'_>, name: &str) -> Self {
         let mut status = Self::of(
             409,
@@ -192,7 +192,7 @@ impl Status {
         Self::failure(401, "Unauthorized", "Unauthorized".to_owned(), None)
     }
 
-    /// `why` follows ` is forbidden: `.
+    /// 403, with `why` appended after ` is forbidden: `.
     pub fn forbidden(resource: Resource<'_>, name: &str, why: impl fmt::Display) -> Self {
         let message = if resource.plural.is_empty() {
             format!("forbidden: {why}")
@@ -215,7 +215,7 @@ impl Status {
         )
     }
 
-    /// The conflict of optimistic concurrency.
+    /// 409 for a write based on an outdated resourceVersion.
     pub fn modified(resource: Resource<'_>, name: &str) -> Self {
         Self::conflict(
             resource,
@@ -224,12 +224,12 @@ impl Status {
         )
     }
 
-    /// The write of a former leader. It is a conflict, because its decision may be outdated.
+    /// 409 for a write decided by a former leader, whose decision may be outdated.
     pub fn superseded(why: impl fmt::Display) -> Self {
         Self::failure(409, "Conflict", format!("Operation cannot be fulfilled: {why}"), Some(Details::default()))
     }
 
-    /// Server-side apply would change fields of other managers.
+    /// 409 for a server-side apply that would change other managers' fields.
     pub fn apply_conflict(message: String, causes: Vec<Cause>) -> Self {
         Self::failure(409, "Conflict", message, Some(Details { causes, ..Details::default() }))
     }
@@ -247,7 +247,7 @@ impl Status {
         Self::expired(format!("too old resource version: {asked} ({oldest})"))
     }
 
-    /// A revision that does not exist yet.
+    /// 504 for a revision that does not exist yet.
     pub fn too_large_revision(asked: u64, current: u64) -> Self {
         let message = format!("Timeout: Too large resource version: {asked}, current: {current}");
         let cause = Cause {
@@ -263,8 +263,8 @@ impl Status {
         )
     }
 
-    /// `kind` and `group` name the *kind* (`Pod`, not `pods`). The message combines the causes like Go's aggregate: a
-    /// single one without brackets, several in brackets, without duplicates.
+    /// 422 for an invalid object. `kind` is `Pod`, not `pods`. The message joins the distinct causes like Go's
+    /// aggregate error, in brackets if there are several.
     pub fn invalid(group: &str, kind: &str, name: &str, mut causes: Vec<Cause>) -> Self {
         let omitted = causes.len().saturating_sub(CAUSES_MAX);
         causes.truncate(CAUSES_MAX);
@@ -357,7 +357,7 @@ impl Status {
         Self::failure(500, "", message.into(), None)
     }
 
-    /// The store refuses values or transactions of this size; with etcd's text, which Kubernetes passes on.
+    /// 500 for a value or transaction too large for the store, with etcd's text, as in Kubernetes.
     pub fn too_large_for_store() -> Self {
         Self::plain_internal("etcdserver: request is too large")
     }
@@ -367,7 +367,7 @@ impl Status {
         Self::failure(code, reason, message.into(), None)
     }
 
-    /// The media type of a patch is unknown.
+    /// 415 for an unknown patch type.
     pub fn unsupported_patch() -> Self {
         let details = Some(Details::default());
         Self::failure(415, "UnsupportedMediaType", "415: Unsupported Media Type".to_owned(), details)
@@ -381,7 +381,7 @@ impl Status {
         Self::failure(413, "RequestEntityTooLarge", format!("Request entity too large: {message}"), None)
     }
 
-    /// The body is longer than `limit` bytes.
+    /// 413 for a body longer than `limit` bytes.
     pub fn body_too_large(limit: usize) -> Self {
         Self::too_large(format_args!("limit is {limit}"))
     }
@@ -419,8 +419,7 @@ impl Status {
         self
     }
 
-    /// The JSON text, with fields in Go's order. `pretty` indents by two spaces, like kube-apiserver for
-    /// `?pretty=true`.
+    /// Encodes the Status as compact JSON, with the fields in Go's order.
     pub fn to_json(&self) -> Vec<u8> {
         let mut out = String::with_capacity(256 + self.message.len());
         out.push_str("{\"kind\":\"Status\",\"apiVersion\":\"v1\",\"metadata\":{");

@@ -13,7 +13,7 @@ use crate::encode::object;
 const PODS: &[u8] = b"core/pods/";
 const PODS_END: &[u8] = b"core/pods0";
 
-/// The keys of all terminating pods. It may also hold one that was removed during the first walk.
+/// The keys of all terminating pods. May also hold pods that were removed during the initial scan.
 #[derive(Default)]
 pub(crate) struct TerminatingPods(Mutex<BTreeSet<Bytes>>);
 

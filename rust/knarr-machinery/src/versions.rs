@@ -51,7 +51,7 @@ impl ServedVersions {
         }
     }
 
-    /// An object of another version in the form of `kind`.
+    /// Converts an object from the apiVersion `from` to the version of `kind`.
     pub fn convert(&self, kind: &CompiledKind, object: &Value, from: &str) -> Value {
         if let (Some(custom), Value::Map(fields)) = (&kind.custom, object) {
             let version = from.rsplit('/').next().unwrap_or(from);
@@ -121,7 +121,7 @@ fn from_stored(kind: &CompiledKind, stored: Map) -> Map {
     }
 }
 
-/// The reverse: an object of `kind` in the form of `stored`.
+/// Converts an object of `kind` to the storage version `stored`.
 pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKind) -> Value {
     let Some(storage) = &kind.storage else { return value.clone() };
     let name = |here: &Str| {

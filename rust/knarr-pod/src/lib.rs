@@ -21,7 +21,7 @@ pub use resources::Resources;
 
 use knarr_value::Value;
 
-/// The items of a list; empty if it is not a list.
+/// The items of a list field; empty if the field is missing or not a list.
 fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }

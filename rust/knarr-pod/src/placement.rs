@@ -28,7 +28,7 @@ impl Toleration {
         Self { key: text("key"), operator: text("operator"), value: text("value"), effect: text("effect") }
     }
 
-    /// Whether it covers a taint. Source: core/v1 Toleration.ToleratesTaint.
+    /// Whether this toleration covers a taint. Source: core/v1 Toleration.ToleratesTaint.
     pub fn tolerates(&self, key: &str, value: &str, effect: &str) -> bool {
         if !self.effect.is_empty() && self.effect != effect {
             return false;
@@ -61,7 +61,7 @@ impl Requirement {
         }
     }
 
-    /// Whether a label's value fulfils it. Source: labels.Requirement.Matches.
+    /// Whether a label's value meets the requirement. Source: labels.Requirement.Matches.
     fn matches(&self, value: Option<&str>) -> bool {
         let among = |value: &str| self.values.iter().any(|each| each == value);
         let number = |text: &str| text.parse::<i64>().ok();
@@ -97,7 +97,7 @@ impl Term {
         Self { labels: Vec::new(), fields: vec![name] }
     }
 
-    /// Whether it matches a node. labels: sorted by key. Source: component-helpers nodeaffinity.
+    /// Whether the term matches a node. `labels` must be sorted by key. Source: component-helpers nodeaffinity.
     pub fn matches(&self, name: &str, labels: &[(Str, Str)]) -> bool {
         let field = |requirement: &Requirement| {
             requirement.key == "metadata.name" && requirement.values.len() == 1 && requirement.matches(Some(name))
@@ -111,11 +111,11 @@ impl Term {
 /// The restrictions of a pod's spec on its nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Placement {
-    /// The only node on which it may run; empty: any.
+    /// The only node on which the pod may run; empty allows any node.
     pub node_name: Str,
     /// The labels that the node must have, sorted by key.
     pub selector: Vec<(Str, Str)>,
-    /// None: no required node affinity. Some: one of the terms must match.
+    /// The terms of the required node affinity, if any. At least one must match.
     pub required: Option<Vec<Term>>,
     pub tolerations: Vec<Toleration>,
 }

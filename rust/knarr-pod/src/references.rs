@@ -1,4 +1,4 @@
-//! The objects of its namespace that a pod refers to.
+//! Finds the objects in a pod's namespace that the pod refers to.
 
 use knarr_value::Value;
 

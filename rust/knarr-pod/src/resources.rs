@@ -9,7 +9,7 @@ use crate::{is_sidecar, list};
 
 /// The cpu request that kube-scheduler assumes for scoring if a container has none (`DefaultMilliCPURequest`).
 pub const DEFAULT_MILLI_CPU: i64 = 100;
-/// The memory request that it assumes, in bytes (`DefaultMemoryRequest`).
+/// The memory request in bytes assumed for scoring if a container has none (`DefaultMemoryRequest`).
 pub const DEFAULT_MEMORY: i64 = 200 * 1024 * 1024;
 
 /// Amounts that can be added over the containers of a pod.
@@ -19,7 +19,7 @@ pub trait Amounts: Clone + Default {
     fn add_common(&mut self, other: &Self) {
         self.add(other);
     }
-    /// The larger value for each resource.
+    /// Raises each amount to at least the amount in `other`.
     fn raise_to(&mut self, other: &Self);
 }
 
@@ -149,7 +149,7 @@ impl Resources {
         found
     }
 
-    /// Replaces the amount of that resource.
+    /// Sets the amount of the resource `name`.
     fn set(&mut self, name: &str, value: &Value) {
         match name {
             "cpu" => self.milli_cpu = amount(value, true),

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use knarr_base::Revision;
 use parking_lot::Mutex;
 
-/// Seconds between two records.
+/// Seconds between two samples of the revision.
 const SAMPLE_SECONDS: u64 = 60;
 
 /// The past revisions, for each object lifetime in seconds.
@@ -17,8 +17,8 @@ const SAMPLE_SECONDS: u64 = 60;
 pub(crate) struct Ages(Mutex<BTreeMap<u64, RevisionSamples>>);
 
 impl Ages {
-    /// Records the revision, if it is time. Returns by lifetime the newest revision that is older than that, if it has
-    /// changed.
+    /// Samples the revision if a sample is due. For each lifetime, returns the newest revision that has expired since
+    /// the last call, if any.
     pub fn expired_revisions(
         &self,
         second: u64,
@@ -31,7 +31,7 @@ impl Ages {
     }
 }
 
-/// Seconds of the clock, and the revision that was current then.
+/// Samples of (clock second, revision at that time), oldest first.
 #[derive(Debug, Default)]
 struct RevisionSamples(VecDeque<(u64, Revision)>);
 

@@ -10,7 +10,7 @@ use knarr_store::{Change, KeySpace, Sink};
 
 const PREFIX: &[u8] = b"admissionregistration.k8s.io/";
 
-/// A compiled state, and the change that it includes.
+/// A compiled configuration, and the value of the change counter that it reflects.
 #[derive(Default)]
 struct Compiled {
     change: u64,
@@ -18,7 +18,7 @@ struct Compiled {
 }
 
 pub(crate) struct Configurations {
-    /// The number of the last change. The first request compiles what was stored before.
+    /// Counts configuration changes. Starts at 1, so that the first request compiles the stored objects.
     change: AtomicU64,
     compiled: ArcSwap<Compiled>,
 }
@@ -28,26 +28,26 @@ impl Configurations {
         Arc::new(Self { change: AtomicU64::new(1), compiled: ArcSwap::default() })
     }
 
-    /// The current state. `renew` reads the objects, and gets the last state.
+    /// Returns the current configuration. If it is stale, `renew` rebuilds it from the previous one.
     pub fn get(&self, renew: impl FnOnce(&AdmissionConfig) -> AdmissionConfig) -> Arc<AdmissionConfig> {
         let change = self.change.load(Ordering::Acquire);
         let known = self.compiled.load();
         if known.change == change {
             return Arc::clone(&known.configured);
         }
-        // Several requests may do this at once. The state is at least as new as the change.
+        // Concurrent rebuilds are safe, because each result is at least as new as its `change`.
         let configured = Arc::new(renew(&known.configured));
         self.compiled.store(Arc::new(Compiled { change, configured: Arc::clone(&configured) }));
         configured
     }
 
-    /// Reads the current state. Returns None if it must be compiled first.
+    /// Calls `ask` with the compiled configuration, or returns None if that is stale.
     pub fn peek<T>(&self, ask: impl FnOnce(&AdmissionConfig) -> T) -> Option<T> {
         let known = self.compiled.load();
         (known.change == self.change.load(Ordering::Acquire)).then(|| ask(&known.configured))
     }
 
-    /// Call this when the served kinds change, because the objects of new kinds were not readable before.
+    /// Marks the configuration as stale. Also needed when kinds change, since more objects may be readable.
     pub fn invalidate(&self) {
         self.change.fetch_add(1, Ordering::AcqRel);
     }

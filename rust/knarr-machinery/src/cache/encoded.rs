@@ -1,8 +1,8 @@
-//! A cache of objects in another form, which takes long to make: protobuf, or another version. Go clients list the same
-//! pods again and again; an unchanged object is encoded only once.
+//! Caches objects encoded as protobuf or converted to another version. Go clients list the same pods repeatedly, and an
+//! unchanged object is encoded only once.
 //!
-//! The cache has two generations. An entry that is used moves to the young one. When that is full, the old one is
-//! dropped and the young one becomes the old. So unused entries disappear, without the need to keep them in order.
+//! The cache approximates LRU with two generations. A used entry moves to the young generation. When that is full, it
+//! replaces the old generation, whose entries are dropped.
 
 use bytes::Bytes;
 use hashbrown::HashMap;

@@ -33,9 +33,9 @@ const PIECE_BYTES: usize = 64 * 1024;
 /// The objects of a range, each preceded by a comma.
 #[derive(Debug)]
 struct Piece {
-    /// None: stale.
+    /// The encoded objects; None if the piece is stale.
     bytes: Option<Bytes>,
-    /// The key of its last object; that of its start if it has none.
+    /// The key of the last object, or the start key if the piece is empty.
     last: Bytes,
 }
 
@@ -43,7 +43,7 @@ struct Piece {
 #[derive(Debug, Default)]
 struct Pieces {
     by_start: BTreeMap<Bytes, Piece>,
-    /// Changes after this revision have not been processed.
+    /// The revision up to which changes have been applied to the pieces.
     at: Revision,
     bytes: usize,
     /// The time of the last list request.
@@ -55,7 +55,7 @@ struct Pieces {
 /// The pieces of all kinds.
 #[derive(Debug, Default)]
 pub(crate) struct ListCache {
-    /// By the kind's serial number, because another form of a kind is encoded differently.
+    /// Keyed by the kind's serial number, because each version of a kind is encoded differently.
     kinds: Mutex<HashMap<u64, Arc<Mutex<Pieces>>>>,
     bytes: AtomicUsize,
 }
@@ -94,12 +94,12 @@ impl ListCache {
     /// Drops lists that were not requested for a while. Call it once a second.
     pub fn tick(&self, second: u64) {
         self.kinds.lock().retain(|_, pieces| {
-            // A list that is in use is not idle.
+            // Keep a list that a request has locked.
             let Some(mut pieces) = pieces.try_lock() else { return true };
             let idle = pieces.second.is_none_or(|last| second >= last + LIST_PIECES_SECONDS);
             if idle {
                 self.account(pieces.bytes, 0);
-                // Empties the pieces for a request that has already found them.
+                // Clear the pieces too, because a request may still hold a reference to them.
                 *pieces = Pieces::default();
             }
             !idle
@@ -216,7 +216,7 @@ impl Pieces {
             if start >= from && (to.is_empty() || piece.last < *to) {
                 items.extend(piece.bytes.clone().filter(|bytes| !bytes.is_empty()));
             } else {
-                // A list of one namespace splits the pieces at its ends.
+                // The range covers only part of this piece, so read that part from the store.
                 let start = start.max(from);
                 let mut end = piece.last.to_vec();
                 end.push(0);
@@ -240,7 +240,7 @@ enum ReadError {
     Object(Box<Status>),
 }
 
-/// The objects from `start` to `end` at a revision: pieces by the key of their first object.
+/// Reads and encodes the objects in `start..end` at a revision. Returns each piece with its first key.
 fn read(
     store: &dyn Store,
     entry: &KindEntry,

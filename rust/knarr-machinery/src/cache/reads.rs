@@ -26,11 +26,11 @@ struct CachedObject {
 #[derive(Debug, Default)]
 struct Objects {
     known: HashMap<Bytes, CachedObject>,
-    /// The maximum size of the cached objects as stored; their parsed form is several times larger.
+    /// An upper bound on the stored size of the cached objects. Their parsed form is several times larger.
     bytes: usize,
 }
 
-/// The objects by key. If there are too many, all are dropped; frequently used ones are soon back.
+/// Parsed objects by key. The whole cache is cleared when it is full.
 #[derive(Debug, Default)]
 pub(crate) struct ObjectCache(Mutex<Objects>);
 

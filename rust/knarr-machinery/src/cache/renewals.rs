@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::request::{Options, Request};
 
-/// How an update is sent, apart from its text and its user. This is mostly the same for all nodes.
+/// The kind, content type and options of an update. Usually the same for all nodes.
 #[derive(Debug, PartialEq)]
 pub(crate) struct RequestOptions {
     serial: u64,
@@ -20,17 +20,17 @@ pub(crate) struct RequestOptions {
     options: Options,
 }
 
-/// An update that may be repeated.
+/// A cached update, against which later updates are matched for the fast path.
 #[derive(Debug)]
 pub(crate) struct RenewalTemplate {
     pub manner: Arc<RequestOptions>,
     pub user: Arc<User>,
-    /// The text without the contents of its two holes, and their positions.
+    /// The request body with the resourceVersion and the time cut out, at the offsets in `holes`.
     pub text: Box<[u8]>,
     pub holes: [usize; 2],
     /// Whether the first hole is the resourceVersion.
     pub revision_first: bool,
-    /// The positions of the field and of its owner's time in the stored object.
+    /// The offsets in the stored object of the heartbeat time and of its manager's time in managedFields.
     pub renewed_at: usize,
     pub owned_at: usize,
     /// The objects that admission read, and their revisions. If one has changed, admission must run again.
@@ -39,8 +39,8 @@ pub(crate) struct RenewalTemplate {
     pub revision: AtomicU64,
 }
 
-/// The known updates by key, in a newer and an older generation. If there are too many, those that have not been used
-/// since are dropped.
+/// Renewal templates by object key, in two generations. When the young generation fills up, the old generation is
+/// dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Renewals {
     known: Mutex<Generations>,
@@ -94,7 +94,7 @@ impl Generations {
 }
 
 impl RenewalTemplate {
-    /// The contents of the holes in an otherwise identical text: the revision and the time.
+    /// Extracts the revision and the time from a body. Returns None if anything else differs from the template.
     pub fn read<'t>(&self, text: &'t [u8]) -> Option<(u64, &'t str)> {
         let [first, second] = self.holes;
         let (one, rest) = split_at_quote(text.strip_prefix(&self.text[..first])?)?;

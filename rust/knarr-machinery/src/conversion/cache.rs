@@ -1,7 +1,7 @@
 //! Conversions for pure code, which cannot wait for a webhook.
 //!
-//! Such code runs, and tells which conversions it needs. These are made, and it runs again, until it has all of them.
-//! Without conversions by webhooks it runs once.
+//! The code runs and records the conversions that it lacks. Those are fetched and the code reruns, until none is
+//! missing. It runs only once if no webhook is involved.
 
 use std::sync::Arc;
 
@@ -29,8 +29,8 @@ pub(crate) struct ConversionCache {
 }
 
 impl ConversionCache {
-    /// An object, which has apiVersion and kind, in another version. If that is not known yet, the caller gets the same
-    /// object, and will run again.
+    /// Returns the cached conversion of an object that has apiVersion and kind. On a miss, records the request for the
+    /// next run and returns the object unchanged.
     pub fn convert(&self, object: Value, to: &Kind) -> Value {
         if let Some((_, _, converted)) = self.known.iter().find(|(known, kind, _)| kind == to && *known == object) {
             return converted.clone();
@@ -65,7 +65,7 @@ impl Machinery {
         Err(Status::internal("too many conversions between versions"))
     }
 
-    /// Runs code of admission that reads the cluster.
+    /// Runs admission code with read access to the cluster, including webhook conversions.
     pub(crate) async fn with_cluster<T: Send>(
         &self,
         run: impl Fn(&dyn Cluster) -> T + Send + Sync,
@@ -74,7 +74,7 @@ impl Machinery {
     }
 }
 
-/// The cluster with the objects that a webhook has converted.
+/// A [`Cluster`] that takes webhook conversions from a [`ConversionCache`].
 struct ConvertingCluster<'a> {
     plain: AdmissionContext<'a>,
     learned: &'a ConversionCache,

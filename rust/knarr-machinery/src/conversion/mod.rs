@@ -1,13 +1,12 @@
 //! The conversion of custom objects by a webhook.
 //!
-//! If a definition names a webhook, only that can make an object of one version from an object of another. So it is asked
-//! where a record is read, and before one is written. `Machinery::shown` returns records as if they had been written in
-//! the version of the request. Everything after that (selectors, tables, encodings, frames of watches) works as for the
-//! stored version, and knows no webhook.
+//! If a CRD names a webhook, only the webhook can convert between versions, so it is called after reads and before
+//! writes. `Machinery::to_request_version` returns records as if they had been written in the request's version. Later
+//! steps (selectors, tables, encodings, watch frames) need not know about the webhook.
 //!
-//! A list asks about all its objects at once. Answers are cached by the stored form of the object, which is all that they
-//! depend on, and requests that need the same object at the same time share one answer. Nothing here blocks a thread: the
-//! webhook may send requests to this server before it answers.
+//! A list converts its objects in batches. Results are cached by the stored bytes, their only input, and concurrent
+//! requests for one object share a call. Nothing here blocks a thread, because the webhook may call this server before
+//! it responds.
 
 mod cache;
 mod changes;
@@ -39,7 +38,7 @@ use crate::status::Status;
 pub(crate) use changes::WatchConverter;
 use review::Review;
 
-/// Kubernetes' timeout. It sends each object on its own; here, the whole batch must be converted in this time.
+/// The timeout for a whole batch. Kubernetes uses the same value, but sends one object per call.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest batch. Webhooks are expected to need about 4 ms for an object.
 const OBJECTS_MAX: usize = 500;
@@ -48,12 +47,12 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The converted records, in the order of the batch.
 type BatchResult = Arc<Result<Vec<Bytes>, Status>>;
 
-/// A batch that a webhook is being asked about, and the position of one object in it.
+/// An in-flight batch, and the position of one object in it.
 #[derive(Clone)]
 struct PendingConversion {
     answer: Shared<BoxFuture<BatchResult>>,
     index: usize,
-    /// There is no other object in the batch that an error could be about.
+    /// Whether the batch has only this object, so that any error must be about it.
     alone: bool,
 }
 
@@ -90,7 +89,7 @@ impl Conversions {
         Arc::new(Self { webhooks, rng, known, running: Mutex::default() })
     }
 
-    /// Records as if they had been written in the version of `entry`.
+    /// Converts records to the version of `entry`, reusing cached results and in-flight batches.
     async fn convert_records(
         self: &Arc<Self>,
         entry: &Arc<KindEntry>,
@@ -140,7 +139,7 @@ impl Conversions {
             match &*running.answer.await {
                 Ok(converted) => put(&mut records, &placed, &converted[running.index]),
                 Err(status) if running.alone => return Err(status.clone()),
-                // Another object of the batch may be the reason.
+                // Retry separately, because another object of the batch may have caused the error.
                 Err(_) => again.push(placed),
             }
         }
@@ -197,7 +196,7 @@ impl Conversions {
     ) -> Result<(), Status> {
         let converted = answer.as_ref().as_ref().map_err(Status::clone)?;
         for (placed, converted) in batch.into_iter().zip(converted) {
-            // The record may be a part of something larger, which must not be kept.
+            // Copy the record, so that the cache does not keep a larger shared buffer alive.
             let record = Bytes::copy_from_slice(&placed.1);
             self.known.keep(key(entry, &record), converted.clone());
             put(records, &placed, converted);
@@ -220,7 +219,7 @@ impl Conversions {
         Ok(converted.into_iter().map(encode).collect())
     }
 
-    /// Asks the webhook for objects of another version of their kind. They have apiVersion and kind, and no resourceVersion,
+    /// Calls the webhook to convert objects to version `to`. They have apiVersion and kind, but no resourceVersion,
     /// because the result does not depend on it.
     async fn convert(
         &self,

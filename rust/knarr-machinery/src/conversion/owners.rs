@@ -14,7 +14,7 @@ use crate::registry::KindEntry;
 use crate::status::Status;
 use crate::versions::{VersionList, schema_of};
 
-/// The versions of a kind.
+/// The versions of a kind, with conversions taken from a [`ConversionCache`].
 struct WebhookVersions<'a> {
     kinds: &'a [Arc<CompiledKind>],
     learned: &'a ConversionCache,
@@ -29,7 +29,7 @@ impl Versions for WebhookVersions<'_> {
         let (Some(from), Some(to)) = (VersionList(self.kinds).find(from), VersionList(self.kinds).find(to)) else {
             return object.clone();
         };
-        // An object that does not exist yet has no fields.
+        // Skip the empty placeholder of an object that does not exist yet.
         if object.get("metadata").is_none() {
             return object.clone();
         }
@@ -54,7 +54,7 @@ impl Machinery {
         .await
     }
 
-    /// The object after a write, with the writer as the owner of what it has changed.
+    /// Returns `new` with `manager` recorded as the owner of the changed fields.
     pub(crate) async fn update_managed_fields(
         &self,
         entry: &KindEntry,
@@ -69,7 +69,7 @@ impl Machinery {
         let owned =
             self.with_versions(entry, |schema| ownership::update(schema, live, new.clone(), manager, now)).await;
         owned.unwrap_or_else(|_| {
-            // Like Kubernetes: an object without owners is better than no write while a webhook is down.
+            // If the webhook is down, drop managedFields rather than fail the write, as Kubernetes does.
             let mut new = new;
             new.remove_path(&["metadata", "managedFields"]);
             new

@@ -1,4 +1,4 @@
-//! Objects in the version that a request wants, and in the stored one.
+//! Converts objects between the request's version and the storage version.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use crate::request::Request;
 use crate::status::Status;
 
 impl Machinery {
-    /// A stored object as if it had been written in the version of the request.
+    /// Converts a stored object to the request's version, if its kind has a conversion webhook.
     pub(crate) async fn to_request_version(&self, request: &Request, stored: Bytes) -> Result<Bytes, Status> {
         if request.kind.webhook_converted().is_none() {
             return Ok(stored);
@@ -26,7 +26,7 @@ impl Machinery {
         Ok(shown.pop().unwrap_or_default())
     }
 
-    /// The same for the records of a list.
+    /// Converts the records of a list to the request's version, in place.
     pub(crate) async fn all_to_request_version(
         &self,
         request: &Request,
@@ -40,7 +40,7 @@ impl Machinery {
         Ok(())
     }
 
-    /// The complete object of a record, in the form of `entry`.
+    /// Decodes a record in the version of `entry`, calling the conversion webhook if needed.
     pub(crate) async fn value(&self, entry: &Arc<KindEntry>, record: &Record) -> Result<Value, Status> {
         if entry.webhook_converted().is_none() {
             return object::value(entry, record);
@@ -49,7 +49,7 @@ impl Machinery {
         object::value_of(entry, &shown.concat(), record.mod_revision)
     }
 
-    /// An object of a custom kind in the version that it is stored in. `entry` names the version of the value.
+    /// Converts a custom object from the version of `entry` to the storage version.
     pub(crate) async fn converted_to_stored(&self, entry: &KindEntry, value: &Value) -> Result<Value, Status> {
         let (compiled, Some(custom)) = (&entry.compiled, entry.webhook_converted()) else { return Ok(value.clone()) };
         let mut object = with_type_meta(&kind_of(compiled, &compiled.version), value);
@@ -58,7 +58,7 @@ impl Machinery {
         Ok(custom.prepare_converted_for_storage(converted.into_iter().next().unwrap_or_default()))
     }
 
-    /// An object in the form of another version of its kind. Both have apiVersion and kind.
+    /// Converts an object to another version of its kind. Input and output have apiVersion and kind.
     pub(crate) async fn convert(&self, object: &Value, to: &Kind) -> Result<Value, Status> {
         let registry = self.registry();
         let entry = registry.by_kind(&to.group, &to.version, &to.kind);

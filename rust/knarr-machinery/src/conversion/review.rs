@@ -17,13 +17,13 @@ pub(super) struct Review<'a> {
     uid: &'a str,
     /// The API version of the ConversionReview.
     version: &'static str,
-    /// The apiVersion that the objects shall have.
+    /// The apiVersion to convert to.
     wanted: &'a str,
     objects: &'a [Value],
 }
 
 impl<'a> Review<'a> {
-    /// webhook: `spec.conversion.webhook` of a definition. Errors: it knows no version of ConversionReview that we know.
+    /// Creates a review for a CRD's `spec.conversion.webhook`. Fails if it lists no supported review version.
     pub fn new(webhook: &Value, uid: &'a str, wanted: &'a str, objects: &'a [Value]) -> Result<Self, String> {
         let versions = webhook.get("conversionReviewVersions").and_then(Value::as_list).unwrap_or_default();
         let known = versions.iter().find_map(|version| match version.as_str() {
@@ -44,12 +44,12 @@ impl<'a> Review<'a> {
                 "desiredAPIVersion": (self.wanted),
                 "objects": (Value::List(self.objects.to_vec())),
             },
-            // As in Kubernetes, which sends the whole type.
+            // Kubernetes also sends this empty response in its requests.
             "response": {"uid": "", "convertedObjects": null, "result": {"metadata": {}}},
         }))
     }
 
-    /// The text of an error about the webhook.
+    /// Formats an error message that names the webhook's object type.
     pub fn error(&self, why: &str) -> String {
         let first = self.objects.first().unwrap_or(&Value::Null);
         format!("conversion webhook for {} {why}", type_of(first))
@@ -95,7 +95,7 @@ impl<'a> Review<'a> {
         })
     }
 
-    /// The object must still be the same one, in the wanted version.
+    /// Checks that a converted object has the wanted version, and the same kind, name, namespace and uid.
     fn check(&self, index: usize, before: &Value, after: &Value) -> Result<(), String> {
         let text = |object: &Value, path: &[&str]| object.str_at(path).to_owned();
         if text(after, &["kind"]).is_empty() {
@@ -125,7 +125,7 @@ impl<'a> Review<'a> {
     }
 }
 
-/// `stable.example.com/v1, Kind=Boat`
+/// Formats an object's type, as in `stable.example.com/v1, Kind=Boat`.
 fn type_of(object: &Value) -> String {
     let api_version = object.str_at(&["apiVersion"]);
     let slash = if api_version.contains('/') { "" } else { "/" };
@@ -175,7 +175,7 @@ fn check_texts(field: &str, texts: &Value) -> Result<(), String> {
     if field == "labels" {
         selector::validate_labels(texts, &metadata.field("labels"), &mut errors);
     } else {
-        // Kubernetes names the field like this.
+        // The singular `annotation` matches Kubernetes' error text.
         meta::validate_annotations(texts, &metadata.field("annotation"), &mut errors);
     }
     let errors: Vec<String> = errors.iter().map(FieldError::to_string).collect();

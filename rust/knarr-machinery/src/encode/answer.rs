@@ -217,7 +217,7 @@ struct Chunks {
 }
 
 impl Chunks {
-    /// Called before the item at `index`, which has about `bytes`.
+    /// Writes the comma before the item at `index`, and makes room for about `bytes` bytes.
     fn separate(&mut self, index: usize, bytes: usize) {
         if index > 0 {
             self.open.push(b',');
@@ -240,8 +240,8 @@ impl Chunks {
     }
 }
 
-/// A list's items, if they only have to be copied. They are written as they are found; the text before them follows
-/// when all are known.
+/// Builds a JSON list by copying stored items as they are found. The header is prepended at the end, when the list's
+/// metadata is known.
 pub(crate) struct Items<'a> {
     entry: &'a KindEntry,
     /// PartialObjectMetadata with this version of meta.k8s.io, or whole objects.
@@ -251,7 +251,7 @@ pub(crate) struct Items<'a> {
 }
 
 impl<'a> Items<'a> {
-    /// None if the request accepts only forms that need more than copying.
+    /// Returns a writer if the response can be built by copying stored JSON, and None otherwise.
     pub fn of(request: &'a Request) -> Option<Self> {
         let copies = request.accept.encoding == Encoding::Json && !request.options.pretty;
         match request.accept.form {
@@ -311,7 +311,7 @@ impl<'a> Items<'a> {
         Self::respond(self.chunks(meta))
     }
 
-    /// The same, with already encoded items instead of its own.
+    /// Like `finish`, but uses the already encoded items in `kept`.
     pub fn finish_with(&self, meta: &ListMeta, kept: Vec<Bytes>) -> Response {
         let mut chunks = Vec::with_capacity(kept.len() + 2);
         chunks.push(self.head(meta));

@@ -21,11 +21,11 @@ use crate::status::Status;
 struct FrameFormat {
     accept: Accept,
     include: Include,
-    /// Only the first frame of a stream contains a Table's column definitions.
+    /// Whether to include a Table's column definitions, as only a stream's first frame does.
     definitions: bool,
 }
 
-/// The encoding of a watch, and that of its first frame if it differs.
+/// Registers a watch's encoding with the hub. For a Table, also registers one for the first frame.
 pub(crate) fn register(
     machinery: &Machinery,
     entry: &Arc<KindEntry>,
@@ -42,7 +42,7 @@ pub(crate) fn register(
     (one(false), first)
 }
 
-/// Two encodings of a resource are equal if they have the same kind, version and form.
+/// Hashes the kind, version and format, so that equal watches share an encoder.
 fn identity(entry: &KindEntry, look: FrameFormat) -> u64 {
     let fixed = foldhash::fast::FixedState::with_seed(0);
     fixed.hash_one((entry.serial, entry.compiled.version.as_str(), entry.compiled.group.as_str(), look))
@@ -107,7 +107,7 @@ fn end(mut out: Vec<u8>) -> Bytes {
     Bytes::from(out)
 }
 
-/// An ERROR event.
+/// Encodes a Status as an ERROR event.
 pub(crate) fn error(accept: Accept, status: &Status) -> Bytes {
     if accept.encoding == Encoding::Protobuf && !matches!(accept.form, Form::Table { .. }) {
         return Bytes::from(proto::watch_frame("ERROR", &proto::status(status)));
@@ -132,7 +132,7 @@ fn protobuf_frame(entry: &KindEntry, look: FrameFormat, word: &str, value: &Valu
     Ok(Bytes::from(proto::watch_frame(word, &object)))
 }
 
-/// An object of the kind with only a revision, like Kubernetes' bookmarks.
+/// Encodes a BOOKMARK event: an empty object of the kind with only a resourceVersion.
 fn bookmark(
     entry: &KindEntry,
     look: FrameFormat,
@@ -154,7 +154,7 @@ fn bookmark(
     begin(Kind::Bookmark, &mut out);
     match look.accept.form {
         Form::Object => {
-            // Fields that Go writes even if they are empty (a Pod's `spec.containers: null`).
+            // Add the fields that Go writes even if empty, such as a Pod's `spec.containers: null`.
             let zero = entry.compiled.types.zero_struct(entry.compiled.type_id);
             if let Some(map) = value.as_map_mut() {
                 for (name, field) in zero {

@@ -27,7 +27,7 @@ pub(crate) fn read(bytes: &[u8]) -> Result<StoredRef<'_>, Status> {
     stored::decode(bytes).map_err(corrupt_record)
 }
 
-/// The complete object of a record, in the form of `entry`.
+/// Decodes a record into a complete object in the version of `entry`.
 pub(crate) fn value(entry: &KindEntry, record: &Record) -> Result<Value, Status> {
     value_of(entry, &record.value, record.mod_revision)
 }
@@ -55,7 +55,7 @@ pub(crate) fn value_of(entry: &KindEntry, bytes: &[u8], revision: Revision) -> R
     Ok(whole)
 }
 
-/// The same for readers that need nothing but the metadata of custom objects. A webhook need not convert them first.
+/// Decodes a record for callers that need only the metadata of custom objects. Needs no conversion webhook.
 pub(crate) fn with_metadata(entry: &KindEntry, bytes: &[u8], revision: Revision) -> Result<Value, Status> {
     if entry.webhook_converted().is_none() {
         return value_of(entry, bytes, revision);
@@ -94,12 +94,12 @@ pub(crate) fn with_type_meta(kind: &Kind, object: &Value) -> Value {
     Value::Map(whole)
 }
 
-/// The fields of a record as it was written.
+/// Decodes a record's fields without converting them to another version.
 pub(crate) fn fields(record: &StoredRef<'_>, revision: Revision) -> Result<Value, Status> {
     record.to_value(revision).map_err(corrupt_record)
 }
 
-/// Appends an object as JSON. Without `head`, it is an item of a list, which does not repeat kind and apiVersion.
+/// Appends an object as JSON. Unless `with_head` is set, omits kind and apiVersion, as list items do.
 pub(crate) fn append_json(
     entry: &KindEntry,
     with_head: bool,
@@ -130,7 +130,7 @@ pub(crate) fn append_json(
 }
 
 pub(crate) fn append_revision(revision: Revision, out: &mut Vec<u8>) {
-    // Avoids the formatting machinery for the only number in every object.
+    // Format the digits by hand: this runs for every object, and `fmt` is slower.
     let mut digits = [0u8; 20];
     let mut at = digits.len();
     let mut left = revision.0;
@@ -177,7 +177,7 @@ fn end_of_metadata(after: &[u8]) -> Option<usize> {
     let mut depth = 1;
     let mut in_string = after.first() == Some(&b'"');
     let mut at = usize::from(in_string);
-    // The hole is inside quotes; skip the quote that ends it.
+    // The closing quote of the resourceVersion has been skipped, so the scan starts outside a string.
     in_string = false;
     while let Some(byte) = after.get(at) {
         match byte {
@@ -215,7 +215,7 @@ pub(crate) fn partial_message(entry: &KindEntry, value: &Value) -> Result<Vec<u8
     Ok(out)
 }
 
-/// A `Value` in a text encoding.
+/// Encodes a value as JSON or YAML.
 pub(crate) fn text(value: &Value, encoding: Encoding, pretty: bool) -> Vec<u8> {
     match encoding {
         Encoding::Yaml => {
@@ -240,7 +240,7 @@ pub(crate) fn content_type(encoding: Encoding) -> &'static str {
     }
 }
 
-/// The text before the items of a list.
+/// The metadata of a list response.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ListMeta {
     pub revision: Revision,
@@ -249,7 +249,7 @@ pub(crate) struct ListMeta {
 }
 
 impl ListMeta {
-    /// The members of the JSON object, without braces.
+    /// Writes the metadata as JSON members, without the enclosing braces.
     pub fn write(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(b"\"resourceVersion\":\"");
         append_revision(self.revision, out);

@@ -18,7 +18,7 @@ fn tag(field: u8, wire: u8, out: &mut Vec<u8>) {
     out.push(field << 3 | wire);
 }
 
-/// A length-delimited field.
+/// Writes a length-delimited field.
 pub(crate) fn bytes(field: u8, bytes: &[u8], out: &mut Vec<u8>) {
     tag(field, BYTES, out);
     varint(bytes.len() as u64, out);
@@ -30,7 +30,7 @@ fn integer(field: u8, number: i64, out: &mut Vec<u8>) {
     varint(number as u64, out);
 }
 
-/// `ListMeta`: every field is written, like in gogo/protobuf for fields that are not pointers.
+/// Encodes a `ListMeta`. Empty strings are written too, as gogo/protobuf does for non-pointer fields.
 pub(crate) fn list_meta(revision: &str, continue_token: &str, remaining: Option<i64>) -> Vec<u8> {
     let mut out = Vec::with_capacity(revision.len() + continue_token.len() + 16);
     bytes(1, b"", &mut out);

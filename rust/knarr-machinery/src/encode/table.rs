@@ -16,7 +16,7 @@ pub(crate) enum Include {
 }
 
 impl Include {
-    /// Errors: 400 for an unknown word.
+    /// Parses `includeObject`. Errors: 400 for an unknown value.
     pub fn parse(word: &str) -> Result<Self, Status> {
         match word {
             "None" => Ok(Include::None),
@@ -27,8 +27,8 @@ impl Include {
     }
 }
 
-/// Everything up to the opening bracket of `rows`. `definitions`: include the columns (omitted for later events of a
-/// watch).
+/// Writes a Table up to the opening bracket of `rows`. `definitions` includes the columns, which a watch omits after
+/// its first event.
 pub(crate) fn open(entry: &KindEntry, version: &str, meta: &ListMeta, definitions: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/");
     out.extend_from_slice(version.as_bytes());
@@ -43,7 +43,7 @@ pub(crate) fn open(entry: &KindEntry, version: &str, meta: &ListMeta, definition
     out.extend_from_slice(b",\"rows\":[");
 }
 
-/// One row of a stored object.
+/// Writes the table row of a stored object.
 pub(crate) fn row(
     entry: &KindEntry,
     version: &str,
@@ -68,7 +68,7 @@ pub(crate) fn row(
     Ok(())
 }
 
-/// `{"cells":[...],"object":`
+/// Writes the start of a row: `{"cells":[...],"object":`.
 pub(crate) fn cells(entry: &KindEntry, value: &Value, now: WallTime, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"cells\":");
     json::write(&Value::List(entry.compiled.columns.cells(value, now)), out);

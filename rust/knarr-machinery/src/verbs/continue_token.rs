@@ -27,7 +27,7 @@ impl Continue {
         URL_SAFE_NO_PAD.encode(knarr_value::json::to_vec(&token))
     }
 
-    /// Errors: 400 with Kubernetes' message for a token that this server did not create.
+    /// Decodes a continue token. Errors: 400 with Kubernetes' message if it is malformed.
     pub fn decode(token: &str) -> Result<Self, Status> {
         let invalid =
             |why: &str| Status::bad_request(format!("invalid continue token: continue key is not valid: {why}"));

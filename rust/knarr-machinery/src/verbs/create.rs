@@ -1,4 +1,4 @@
-//! create: a new object, from its body to its first revision.
+//! The create verb: decodes, admits, validates and stores a new object.
 
 use bytes::Bytes;
 use knarr_base::{Revision, WallTime};
@@ -75,7 +75,7 @@ pub(crate) async fn store_new(
         check_definition(machinery, request, &new, &mut reads)?;
         let claims = complete(machinery, request, &mut new, &mut draft, &mut reads, warnings).await?;
         let counted = machinery.count(request, Operation::Create, (Some(&new), None), &mut reads)?;
-        // In Kubernetes it is the store that rejects this, so admission and validation come first.
+        // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
         if !meta::text(&value, "resourceVersion").is_empty() {
             return Err(Status::plain_internal("resourceVersion should not be set on objects to be created"));
         }
@@ -117,8 +117,8 @@ pub(crate) async fn store_new(
     }
 }
 
-/// A kind may be defined by an object. While that is being deleted, no more objects are created. The transaction checks
-/// that it is still the same.
+/// Rejects the create if the kind's CRD is being deleted. Adds the CRD to `reads`, so that the transaction fails if it
+/// changes.
 fn check_definition(machinery: &Machinery, request: &Request, new: &Value, reads: &mut Reads) -> Result<(), Status> {
     let Some(by) = &request.kind.compiled.defined_by else { return Ok(()) };
     let registry = machinery.registry();
@@ -153,14 +153,14 @@ fn already_exists(request: &Request, name: &str, existing: &[u8], generated: boo
 struct Draft {
     uid: String,
     created: WallTime,
-    /// For names that admission generates.
+    /// The random suffix for names that admission generates.
     suffix: String,
     /// The name from generateName, until it turns out to be taken.
     name: Option<String>,
     asked: HookCache,
 }
 
-/// Turns a decoded object into one that can be stored.
+/// Runs admission, preparation and validation on a new object. Returns the values allocated for it.
 async fn complete(
     machinery: &Machinery,
     request: &Request,

@@ -30,7 +30,7 @@ use crate::write::commit::{CommitOutcome, ExtraOps, Reads, TRIES, join_all};
 use crate::write::meta;
 use crate::write::result::{WriteKind, WriteResult};
 
-/// 9999-12-31T23:59:59Z, the latest possible deletionTimestamp, because a grace period may be any number.
+/// 9999-12-31T23:59:59Z. Caps the deletionTimestamp, because grace periods are unbounded.
 const CALENDAR_END: WallTime = WallTime(253_402_300_799_000_000);
 /// How many objects a deletecollection deletes concurrently.
 const CONCURRENT_DELETES: usize = 64;
@@ -71,7 +71,7 @@ pub(crate) async fn delete(machinery: &Machinery, request: &Request) -> Result<R
     said.extend(warnings(request, &options));
     let removed = written.kind == WriteKind::Remove;
     if !removed || entry.compiled.returns_deleted {
-        // 202 tells a client that requested foreground deletion that it is in progress.
+        // Return 202 if the client set `orphanDependents=false` and the deletion is still in progress.
         let code = if !removed && options.orphan_dependents == Some(false) { 202 } else { 200 };
         return answer::object(machinery, request, code, &stored, written.revision, said);
     }
@@ -161,7 +161,7 @@ async fn delete_object(
         let old = machinery.value(entry, &record).await?;
         check_preconditions(request, name, &old, &record, options)?;
         let mut reads = Reads::of(request);
-        // Admission of a deletion can only refuse it.
+        // Give admission a throwaway copy: it may reject a deletion, but not change the object.
         let mut looked_at = old.clone();
         let mut asked = request.clone();
         asked.name = name.into();
@@ -294,9 +294,9 @@ fn plan(request: &Request, old: &Value, options: &DeleteOptions, now: WallTime) 
 }
 
 enum Grace {
-    /// Without a grace period, because the deletion was already due.
+    /// The object is already being deleted, and has no grace period.
     None,
-    /// It is already being deleted, and no shorter time was requested.
+    /// The object is already being deleted, and no shorter grace period was requested.
     Pending,
     Period {
         seconds: i64,
@@ -304,7 +304,7 @@ enum Grace {
     },
 }
 
-/// Like rest.BeforeDelete. granted: the kind's grace period for an object that is not being deleted yet.
+/// Computes the grace period like `rest.BeforeDelete`. `granted` is the kind's period for a first deletion.
 fn grace(old: &Value, asked: Option<i64>, granted: i64, now: WallTime) -> Grace {
     let after = |at: WallTime, seconds: i64| {
         WallTime(at.0.saturating_add(seconds.saturating_mul(1_000_000)).min(CALENDAR_END.0))
@@ -387,7 +387,7 @@ async fn delete_listed(
     let mut said = Vec::new();
     match delete_object(machinery, request, namespace, name, options, &mut said).await {
         Ok(_) => Ok(said),
-        // Somebody else has deleted it, so the goal is reached.
+        // An object that another request has already deleted counts as a success.
         Err(status) if status.reason == "NotFound" => Ok(said),
         Err(status) => Err(status),
     }

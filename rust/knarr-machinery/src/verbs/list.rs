@@ -37,7 +37,7 @@ pub(crate) async fn get(machinery: &Machinery, request: &Request) -> Result<Resp
     answer::object(machinery, request, 200, &stored, record.mod_revision, Vec::new())
 }
 
-/// `""` is 0. Errors: Go's message, with the field.
+/// Parses a resourceVersion; the empty string is 0. The error has Go's message and names the field.
 pub(crate) fn parse_revision(text: &str) -> Result<u64, String> {
     if text.is_empty() {
         return Ok(0);
@@ -53,14 +53,14 @@ pub(crate) fn parse_revision(text: &str) -> Result<u64, String> {
 pub(crate) struct Selection {
     pub labels: LabelSelector,
     pub fields: FieldSelector,
-    /// `metadata.name=x`: one object at most.
+    /// The name from the path or from `metadata.name=x`.
     pub name: Option<String>,
     /// The path's namespace, or the one in `metadata.namespace=x`.
     pub namespace: String,
 }
 
 impl Selection {
-    /// Errors: 400 for an invalid selector, or for a field that the kind does not support.
+    /// Parses a request's selectors. Errors: 400 for an invalid selector or an unsupported field.
     pub fn parse(request: &Request) -> Result<Self, Status> {
         let options = &request.options;
         let labels =
@@ -86,7 +86,7 @@ impl Selection {
         Ok(Self { labels, fields, name, namespace })
     }
 
-    /// Takes the labels and fields out of it. Only the name and namespace remain.
+    /// Moves the label and field selectors into a new selection, leaving the name and namespace.
     pub fn take_content(&mut self) -> Self {
         Self { labels: std::mem::take(&mut self.labels), fields: std::mem::take(&mut self.fields), ..Self::default() }
     }
@@ -136,7 +136,7 @@ fn check_fields(entry: &KindEntry, fields: &FieldSelector) -> Result<(), Status>
     Ok(())
 }
 
-/// ValidateListOptions of apimachinery, for lists and watches. `watch` selects which.
+/// Validates the options of a list or a watch, like apimachinery's `ValidateListOptions`.
 pub(crate) fn check_options(options: &Options, watch: bool) -> Result<(), Status> {
     let mut errors = Vec::new();
     let matching = options.resource_version_match.as_str();
@@ -257,7 +257,7 @@ struct Plan {
     /// The oldest state that the client accepts. Whatever was acknowledged before the request has reached the hub.
     at_least: Revision,
     limit: usize,
-    /// The one object that can be selected.
+    /// The object's key, if the list selects a single object by name.
     only: Option<Bytes>,
     continued: Option<Continue>,
 }
@@ -277,13 +277,13 @@ async fn plan(machinery: &Machinery, request: &Request, selection: &Selection) -
             return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
         }
         let start = entry.key_from(&token.start);
-        // A token from another namespace's list would leave this namespace.
+        // Reject a token that points outside this list, such as into another namespace.
         if start < from || (!to.is_empty() && start >= to) {
             return Err(Status::bad_request("invalid continue token: the key is not within the list"));
         }
         from = start;
         at = u64::try_from(token.revision).ok().map(Revision);
-        // The previous page may have come from a member that was ahead of this one.
+        // Wait for the token's revision: the previous page may come from a member that is further ahead.
         machinery.wait_for_revision(at.map(|at| at.0)).await?;
         continued = Some(token);
     } else {
@@ -306,7 +306,7 @@ fn collect(machinery: &Machinery, entry: &KindEntry, selection: &Selection, plan
     Ok(ListPage { records, meta })
 }
 
-/// Must only copy the record, because a writer may be waiting for the lock.
+/// Receives each selected record. It must only copy the record, because writers may be waiting for the lock.
 type Visitor<'a> = dyn FnMut(&Bytes, &Arc<Record>) -> Result<(), Status> + 'a;
 
 fn read(
@@ -365,8 +365,8 @@ fn read(
     failed?;
     let mut meta = ListMeta { revision, ..ListMeta::default() };
     if let (true, Some(last)) = (more, last) {
-        // Counted once, for the first page; the token then contains the count. With selectors it is unknown, like in
-        // Kubernetes.
+        // Count the objects only for the first page, and carry the count in the token. With selectors it is unknown, as
+        // in Kubernetes.
         let of_range = || store.count(KeySpace::Cluster, &plan.from, &plan.to, Some(revision)).ok();
         let carried = plan.continued.as_ref().and_then(|token| token.left);
         let total = if all { carried.or_else(|| of_range().and_then(|count| i64::try_from(count).ok())) } else { None };
@@ -378,8 +378,8 @@ fn read(
     Ok(meta)
 }
 
-/// Reads the objects that an index finds, so that a request for one node's pods does not search all of them. None if
-/// the list is of another kind; then nothing has been read.
+/// Reads a list through the `spec.nodeName` index, to avoid scanning all pods. Returns None, without reading anything,
+/// if the index cannot serve this list.
 fn read_by_index(
     machinery: &Machinery,
     entry: &KindEntry,
@@ -387,7 +387,7 @@ fn read_by_index(
     plan: &Plan,
     take: &mut Visitor<'_>,
 ) -> Result<Option<Revision>, Status> {
-    // Objects without a value are not in any index.
+    // An empty value cannot use the index, which omits objects without a node.
     let value = selection.fields.requires_equal(INDEXED_FIELD).filter(|value| !value.is_empty());
     let (Some(value), None, None) = (value, &plan.at, &plan.continued) else {
         return Ok(None);
@@ -409,7 +409,7 @@ fn read_by_index(
     Ok(Some(revision))
 }
 
-/// The error for compacted history includes a way to continue.
+/// Converts a store error to a Status. If a paged list's revision was compacted, adds a token to continue.
 fn read_status(machinery: &Machinery, entry: &KindEntry, plan: &Plan, error: &StoreError) -> Status {
     match (error, &plan.continued) {
         (StoreError::Compacted { .. }, Some(_)) => {

@@ -1,11 +1,10 @@
 //! A fast path for updates that differ from the previous one only in the time. Each node sends one for its Lease every ten
 //! seconds.
 //!
-//! A kind names the field that such updates change ([`CompiledKind::renewed`](knarr_schema::CompiledKind)). After an
-//! update on the normal path, its text is cached with holes in place of that field and the resourceVersion. If the next
-//! update of the same user differs only in the holes, the result is already known: it is the stored object with another
-//! time in the field and in its entry of managedFields. The transaction checks that the stored object is still the same.
-//! All other updates, and all refusals, take the normal path.
+//! `CompiledKind::heartbeat_path` names the field that such updates change. After a normal update, its body is cached
+//! with holes for that field and the resourceVersion. If the same user's next update differs only in the holes, the
+//! result is the stored object with a new time in the field and in its managedFields entry. The transaction checks that
+//! the stored object is unchanged. All other updates, and all rejections, take the normal path.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,14 +28,14 @@ use crate::write::body;
 use crate::write::commit::Reads;
 use crate::write::result::{WriteKind, WriteResult};
 
-/// The positions at which the texts of fields with this name begin.
+/// Returns the offset of the string value of each JSON field with this name.
 fn field_offsets(text: &[u8], field: &str) -> Vec<usize> {
     let name = format!("\"{field}\":\"");
     let found = text.windows(name.len()).enumerate().filter(|(_, window)| *window == name.as_bytes());
     found.map(|(at, _)| at + name.len()).collect()
 }
 
-/// The position at which the field's text begins, if its name occurs nowhere else, including in other texts.
+/// Returns the offset of the field's value, if its name occurs exactly once anywhere in the text.
 fn unique_field_offset(text: &[u8], field: &str) -> Option<usize> {
     let once = text.windows(field.len()).filter(|window| *window == field.as_bytes()).count() == 1;
     field_offsets(text, field).first().copied().filter(|_| once)
@@ -46,13 +45,13 @@ fn is_canonical_time(time: &str) -> bool {
     Timestamp::parse(time).is_ok_and(|read| read.rfc3339_micros() == time)
 }
 
-/// Processes an update if it is a known one with another time. None: it must take the normal path.
+/// Tries the fast path. Returns None if the update must take the normal path.
 pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Option<Response>, Status> {
     let entry = &request.kind;
     if entry.compiled.heartbeat_path.is_empty() {
         return Ok(None);
     }
-    // Webhooks and policies see every update.
+    // Skip the fast path if a webhook or policy may need to see the update.
     if machinery.admission_config().may_match(&entry.compiled.group, &entry.compiled.plural) {
         return Ok(None);
     }
@@ -67,11 +66,11 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
     let now = machinery.clock.wall().rfc3339();
     let owned = known.owned_at..known.owned_at + now.len();
     let same = (expected.0, revision) == (known.revision.load(Ordering::Relaxed), expected.0);
-    // The normal path slows down writers whose large versions outrun compaction.
+    // Large objects take the normal path, which throttles writers that outrun compaction.
     if !same || !is_canonical_time(time) || record.value.len() > UNMETERED_BYTES_MAX {
         return Ok(None);
     }
-    // An update that changes nothing writes nothing, and owners are sorted by their times.
+    // Fall back for a no-op, which must not write, or if the clock went back, which may reorder managedFields.
     let (was, last) = (record.value.get(renewed.clone()), record.value.get(owned.clone()));
     if was.is_none_or(|was| was == time.as_bytes()) || last.is_none_or(|last| last > now.as_bytes()) {
         return Ok(None);
@@ -103,7 +102,7 @@ pub(crate) async fn renew(machinery: &Machinery, request: &Request) -> Result<Op
                 WriteResult { kind: WriteKind::Update, stored: next, value: None, revision: outcome.revision };
             answer::written(machinery, request, written, Vec::new()).await.map(Some)
         }
-        // Somebody else was faster, or the store is full. The normal path reports it.
+        // Leave a conflict or an oversized write to the normal path, which reports it.
         Ok(_) | Err(StoreError::TooLarge { .. }) => Ok(None),
         Err(error) => Err(machinery.store_status(&error)),
     }
@@ -136,7 +135,7 @@ fn build_template(machinery: &Machinery, request: &Request, written: &WriteResul
     if !simple || !is_last_owner(&entry.compiled, request, value) {
         return None;
     }
-    // Nothing is escaped, and the object has both fields, so these names refer to them and not to a label.
+    // Reject escapes. Without them, a name that occurs only once must be the field itself and not a label.
     if text.contains(&b'\\') {
         return None;
     }

@@ -96,9 +96,8 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
     write(machinery, request, scale, Source::Applied(Box::new(change)), options).await
 }
 
-/// A write of the Scale other than apply, and the resulting owners. If nobody owned the replicas, nobody does
-/// afterwards: like for any object that was created without managedFields, the first owner is one that applies
-/// (SkipNonAppliedManager).
+/// An update or non-apply patch of a Scale, with field ownership. Unowned replicas stay unowned: as for any object
+/// without managedFields, tracking starts with the first apply (SkipNonAppliedManager).
 struct ScaleUpdate {
     types: Arc<TypeTable>,
     id: TypeId,
@@ -120,7 +119,7 @@ impl ScaleUpdate {
         })
     }
 
-    /// The object, with the replicas of the Scale that `change` makes of its current one.
+    /// Applies `change` to the object's Scale, and returns the object with the new replicas and owners.
     fn scaled(&self, old: &Value, change: impl Fn(&Value) -> Result<Value, Status>) -> Result<Value, Status> {
         let mut live = scale_of(&self.paths, old);
         copy_owners_to_scale(&self.paths, old, &mut live);
@@ -137,7 +136,7 @@ impl ScaleUpdate {
     }
 }
 
-/// The object with the replicas (and the precondition) of a Scale.
+/// Returns the object with the Scale's replicas, and its uid and resourceVersion as preconditions.
 fn scaled(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status> {
     let name = meta::name(old);
     let replicas = match scale.path(&["spec", "replicas"]) {
@@ -170,7 +169,7 @@ fn scaled(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status>
     Ok(new)
 }
 
-/// Entries of managedFields that own the replicas, in the form of the Scale (ScaleHandler.ToSubresource).
+/// Copies the managedFields entries that own the replicas to the Scale (ScaleHandler.ToSubresource).
 fn copy_owners_to_scale(paths: &ScaleDoc, object: &Value, scale: &mut Value) {
     let at = fields_path(paths);
     let at: Vec<&str> = at.iter().map(String::as_str).collect();
@@ -187,7 +186,7 @@ fn copy_owners_to_scale(paths: &ScaleDoc, object: &Value, scale: &mut Value) {
     }
 }
 
-/// The reverse (ScaleHandler.ToParent): the owners of the Scale's replicas own the object's, and nobody else does.
+/// Makes the owners of the Scale's replicas the only owners of the object's (ScaleHandler.ToParent).
 fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, object: &mut Value) {
     let at = fields_path(paths);
     let at: Vec<&str> = at.iter().map(String::as_str).collect();
@@ -238,7 +237,7 @@ fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, obj
     }
 }
 
-/// `fieldsV1`, `f:spec`, `f:replicas`.
+/// The path of the replicas in a managedFields entry, such as `fieldsV1`, `f:spec`, `f:replicas`.
 fn fields_path(paths: &ScaleDoc) -> Vec<String> {
     let fields = paths.spec_replicas.split('.').map(|field| format!("f:{field}"));
     std::iter::once("fieldsV1".to_owned()).chain(fields).collect()

@@ -26,7 +26,7 @@ pub(crate) async fn handle(machinery: &Machinery, request: &Request) -> Result<R
     let entry = &request.kind;
     let refused = || Status::method_not_supported(entry.name(), request.verb.as_str());
     let info = entry.compiled.subresource(&request.subresource).ok_or_else(Status::no_such_path)?;
-    // Cold subresources have their own routes, so a request for one gets here only if nobody serves it.
+    // Reject cold subresources. They have their own routes, and get here only if those are not served.
     if info.cold || !info.verbs.iter().any(|verb| verb == request.verb.as_str()) {
         return Err(refused());
     }
@@ -149,7 +149,7 @@ impl Machinery {
         Ok(warnings)
     }
 
-    /// Changes the object as the creation of one of its subresources requires.
+    /// Applies a created subresource, such as a Binding, to its parent object.
     async fn change(
         &self,
         entry: &KindEntry,

@@ -32,7 +32,7 @@ pub(crate) enum Source {
     /// The body of an update, decoded and with defaults.
     Body(Value),
     Patch(Patch),
-    /// A subresource that is a view (scale): the change to the object and to its owners. The function may refuse.
+    /// A function that computes the new object and its managedFields, or fails. Used for the scale subresource.
     Applied(Change),
 }
 
@@ -209,8 +209,8 @@ async fn attempt(
     meta::canonicalize(&mut new);
     let key = entry.key(&request.namespace, &request.name);
     if commit::completes_deletion(entry, &new, &old) {
-        // The client gets the state that it wrote, with the revision that it was based on. In the store, it is a
-        // deletion.
+        // The update deletes the object from the store. The client still gets the state that it wrote, with the
+        // previous revision.
         let stored = machinery.to_stored(entry, &new).await?;
         let released = allocate::extra(allocate::release(machinery, request, &new));
         let counted = machinery.count(request, Operation::Delete, (None, Some(&old)), &mut reads)?;
@@ -249,7 +249,7 @@ fn updated(stored: Bytes, value: Value, revision: Revision) -> WriteResult {
     WriteResult { kind: WriteKind::Update, stored, value: Some(value), revision }
 }
 
-/// The new state must refer to the stored object, by its uid and revision if it names them.
+/// Checks that the new object's uid and resourceVersion, if set, match the stored object.
 fn check_identity(
     request: &Request,
     source: &Source,
@@ -261,7 +261,7 @@ fn check_identity(
     let uid = meta::text(new, "uid");
     let stored_uid = meta::text(old, "uid");
     if !uid.is_empty() && uid != stored_uid {
-        // In an update, the uid identifies the object. A patch changes whichever object exists.
+        // A different uid is a failed precondition in an update, but a change of an immutable field in a patch.
         if matches!(source, Source::Patch(_)) {
             let error = FieldError::invalid("metadata.uid", uid, "field is immutable");
             return Err(invalid(entry, &request.name, &[error]));
@@ -308,9 +308,8 @@ fn uid_mismatch(request: &Request, given: &str, stored: &str) -> Status {
     )
 }
 
-/// Fields that an update cannot change: uid, creation time, and whether a deletion was requested. `prepare` handles the
-/// generation. Errors: 422 if the time or grace period of the deletion differs from the object's; omitting them changes
-/// nothing.
+/// Copies the fields that an update cannot change from `old`: uid, creation time, generation (which `prepare` bumps
+/// later) and the deletion fields. Errors: 422 if a deletion field is given with a different value.
 fn keep_system_fields(request: &Request, new: &mut Value, old: &Value) -> Result<(), Status> {
     for field in ["uid", "creationTimestamp", "generation"] {
         match old.path(&["metadata", field]) {

@@ -50,7 +50,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
         // not sent again. A revision that does not exist anywhere yet is not an error: like in etcd, the watch starts
         // after it.
         if Revision(from) > machinery.revision() && machinery.barrier().await? < Revision(from) {
-            // It may also come from before the store was restored from a backup. The client cannot know what it missed.
+            // If the store can be restored from a backup, the revision may predate a restore: force a relist.
             if machinery.store.can_roll_back() {
                 return Err(Status::expired(format!("resourceVersion {from} does not exist in the store")));
             }
@@ -85,7 +85,7 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     Ok(Response::Watch { content_type, watcher, timeout: Duration::from_secs(timeout), warnings: Vec::new() })
 }
 
-/// The hub compares stored objects, so their fields must be those that the client sees.
+/// Parses `changedFields`. Only built-in storage versions support it, because the hub compares stored objects.
 fn changed_fields(request: &Request) -> Result<Option<ChangedFields>, Status> {
     let (text, kind) = (&request.options.changed_fields, &request.kind.compiled);
     if text.is_empty() {

@@ -1,4 +1,4 @@
-//! Runs the admission plugins, which first say which objects they need to read, and the hooks of a kind.
+//! Runs a kind's hooks and admission plugins, and reads the objects that the plugins request.
 
 use std::sync::Arc;
 
@@ -72,7 +72,7 @@ impl Machinery {
         Ok(())
     }
 
-    /// Asks the plugins about an object that has passed the rules, or that will be deleted.
+    /// Runs the validating admission plugins on an object that has passed validation or is being deleted.
     pub(crate) fn validate_admission(
         &self,
         request: &Request,
@@ -102,14 +102,14 @@ impl Machinery {
         reads: &Reads,
     ) -> Result<Vec<String>, Status> {
         let admission = admission(request, operation, old, "");
-        // If something is read only for a warning, it may change before the object is stored.
+        // Use a separate read set: objects read only for warnings need not stay unchanged until the commit.
         let mut own = Reads { found: reads.found.clone(), ..Reads::default() };
         let found = self.find_reads(Pass::Warn, &admission, request, value, &mut own)?;
         let plugins = request.kind.compiled.plugins();
         Ok(plugins.flat_map(|plugin| plugin.warnings(&admission, value, &found)).collect())
     }
 
-    /// What the plugins read in one pass. The transaction checks that it has not changed.
+    /// Reads the objects that the plugins need in one pass, and adds them to the transaction's read set.
     pub(crate) fn find_reads(
         &self,
         pass: Pass,
@@ -188,13 +188,13 @@ impl Machinery {
         if self.store.standing().level >= LEVEL_UNCHANGED {
             reads.ranges.push((from, to, revision));
         } else {
-            // A member that is not upgraded yet cannot compare ranges. Until it is upgraded, new objects go unnoticed.
+            // Until all members can compare ranges, compare each key instead. That misses newly created objects.
             reads.keys.extend(records.into_iter().map(|(key, record)| (key, record.mod_revision)));
         }
         Ok(())
     }
 
-    /// The guard's response to a validated write.
+    /// Rejects a validated write that escalates privileges or names policy parameters the user cannot read.
     pub(crate) fn guard(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
         self.guard.get().map_or(Ok(()), |guard| guard.may_write(request, new, old))?;

@@ -27,7 +27,7 @@ pub(crate) fn key_of(claim: &str) -> Bytes {
 
 impl Cluster for Machinery {
     fn holder(&self, key: &str) -> Option<String> {
-        // The newest state can always be read. If this read misses a change, the transaction detects it.
+        // Errors are ignored, because the latest state is always readable. The transaction detects a stale read.
         let record = self.get_record(&key_of(key)).ok().flatten();
         record.map(|record| String::from_utf8_lossy(&record.value).into_owned())
     }
@@ -60,7 +60,7 @@ impl Cluster for Machinery {
     }
 }
 
-/// Assigns the values that an object needs according to its kind.
+/// Allocates the addresses, ports or ranges that the object's kind requires.
 pub(crate) fn allocate(
     machinery: &Machinery,
     request: &Request,

@@ -15,10 +15,10 @@ pub(crate) const BODY_BYTES_MAX: usize = knarr_base::limits::REQUEST_BODY_BYTES_
 
 /// The media types of a body that contains an object.
 pub(crate) const OBJECT_TYPES: &str = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
-/// The same for a kind without a protobuf form.
+/// The body media types for kinds that do not support protobuf.
 const TEXT_TYPES: &str = "application/json, application/yaml";
 
-/// The validated options of a write: field validation, dry run and field manager.
+/// The validated options of a write: dry run and field validation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct WriteOptions {
     pub dry_run: bool,
@@ -42,7 +42,7 @@ pub(crate) fn causes(errors: &[FieldError]) -> Vec<Cause> {
         .collect()
 }
 
-/// Validates CreateOptions, UpdateOptions, PatchOptions or DeleteOptions. `apply` says whether a patch is one.
+/// Validates CreateOptions, UpdateOptions, PatchOptions or DeleteOptions. `apply` marks a server-side apply.
 pub(crate) fn write_options(verb: Verb, options: &Options, apply: bool) -> Result<WriteOptions, Status> {
     let kind = match verb {
         Verb::Create => "CreateOptions",
@@ -146,7 +146,7 @@ pub(crate) fn decode(
         .map_err(|error| cannot_be_handled(&compiled.kind, &expected.api_version, &compiled.kind, &error))?;
     let mixed = !strict.is_empty() && !decoded.unknown.is_empty();
     strict.extend(decoded.unknown);
-    // Kubernetes finds the duplicates of YAML and of custom objects in a pass of their own, before the unknown fields.
+    // Sort by position only for built-in kinds in JSON. Otherwise Kubernetes reports duplicates first.
     if mixed && encoding == Encoding::Json && compiled.custom.is_none() && validation != FieldValidation::Ignore {
         super::strict_order::sort(body, &mut strict);
     }
@@ -154,7 +154,7 @@ pub(crate) fn decode(
     Ok(Object { value: decoded.value, warnings })
 }
 
-/// How to handle unknown and duplicate fields: ignore them, return a warning for each, or refuse the request.
+/// Ignores unknown and duplicate fields, turns them into warnings, or rejects the request.
 pub(crate) fn apply_field_validation(
     compiled: &CompiledKind,
     errors: Vec<String>,
@@ -203,7 +203,7 @@ pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<
     }
 }
 
-/// The first bytes of a body in kube-apiserver's format: text if it is valid, hex otherwise.
+/// The first bytes of a body, as kube-apiserver shows them: as text if it starts with `{`, otherwise as hex.
 fn summary(body: &[u8]) -> String {
     const SHOWN: usize = 30;
     if body.is_empty() {
@@ -224,7 +224,7 @@ pub(crate) fn cannot_be_handled(kind: &str, api_version: &str, expected: &str, w
     Status::bad_request(format!("{kind} in version {} cannot be handled as a {expected}: {why}", quote(version)))
 }
 
-/// A custom object must name its apiVersion and kind.
+/// Checks that a custom object has an apiVersion and kind, and that they match the path.
 fn check_custom_kind(expected: &KindEntry, value: &Value, body: &[u8]) -> Result<(), Status> {
     let of = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or("");
     let (kind, api_version, wanted) = (of("kind"), of("apiVersion"), &expected.compiled);
@@ -270,7 +270,7 @@ fn named_kind<'v>(expected: &'v KindEntry, value: &'v Value) -> (&'v str, &'v st
     (of("kind").unwrap_or(&expected.compiled.kind), of("apiVersion").unwrap_or(&expected.api_version))
 }
 
-/// Why an object with this kind and apiVersion cannot be converted to the `expected` kind; None: it can.
+/// Explains why the object's kind or apiVersion does not match `expected`. None if they match.
 pub(crate) fn kind_mismatch(registry: &Registry, expected: &KindEntry, value: &Value) -> Option<String> {
     let (kind, api_version) = named_kind(expected, value);
     let wanted = &expected.compiled;

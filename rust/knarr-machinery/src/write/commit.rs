@@ -21,18 +21,17 @@ use crate::versions;
 use crate::write::body;
 use crate::write::meta;
 
-/// How often a write is retried because something it had read changed, before the client must retry (apiserver's patch:
-/// 5).
+/// Maximum attempts of a write whose reads keep changing. kube-apiserver also tries a patch 5 times.
 pub(crate) const TRIES: usize = 5;
 
-/// Everything that a decision is based on, in the form that the transaction compares.
+/// The read set of a write. The transaction fails if any of it has changed.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reads {
     /// Keys and revisions that were read; revision 0 for a missing key.
     pub keys: Vec<(Bytes, Revision)>,
     /// Ranges that were read completely (from, to), and the revision at which they were read.
     pub ranges: Vec<(Bytes, Bytes, Revision)>,
-    /// The decision was made by the leader of this term, which must still lead.
+    /// The term of the leader that decided on the write. The transaction fails in any other term.
     pub term: Option<Term>,
     /// Decides how much of the store's quota the write may use.
     pub writer: Writer,
@@ -89,7 +88,7 @@ impl Machinery {
         let _pending = match &value {
             Some(value) => {
                 let old = self.get_record(key)?;
-                // A conflict is reported as such, also by a full store.
+                // If the store is full, report a conflict in preference to the quota error.
                 if old.as_ref().is_some_and(|old| old.mod_revision > expected) && self.quota_usage().is_full() {
                     return Ok(CommitOutcome::Changed(old));
                 }
@@ -132,8 +131,8 @@ impl Machinery {
         Ok(if revision == expected { CommitOutcome::Stale } else { CommitOutcome::Changed(current) })
     }
 
-    /// For a write that ends without a transaction, because nothing changes or it is a dry run. None: `record` is still
-    /// the stored state; otherwise returns the current one.
+    /// Checks that `record` is current, for no-op writes and dry runs, which have no transaction. Returns None if it
+    /// is, and otherwise the new state, which is `Some(None)` after a deletion.
     pub(crate) async fn newer_record(
         &self,
         key: &Bytes,
@@ -169,7 +168,7 @@ impl Machinery {
         Ok((stored, committed))
     }
 
-    /// The stored form of an object. `entry` names the form of the value. Errors: a webhook does not convert it.
+    /// Encodes an object of version `entry` for the store. Fails if the conversion webhook fails.
     pub(crate) async fn to_stored(&self, entry: &KindEntry, value: &Value) -> Result<Bytes, Status> {
         let written = self.store.standing().level >= LEVEL_VERSIONS;
         let version = |kind: &KindEntry| if written { kind.compiled.schema_tag().clone() } else { Str::default() };
@@ -220,8 +219,7 @@ pub(crate) fn completes_deletion(entry: &KindEntry, new: &Value, old: &Value) ->
     free && !entry.compiled.behavior().is_some_and(|behavior| behavior.is_held(new))
 }
 
-/// Waits for all of them concurrently: writes that are in progress together share an fsync. Results are in the given
-/// order.
+/// Awaits the futures concurrently, so that their writes can share an fsync. Results are in input order.
 pub(crate) async fn join_all<F: Future + Unpin>(futures: Vec<F>) -> Vec<F::Output> {
     let mut running: Vec<(Option<F>, Option<F::Output>)> =
         futures.into_iter().map(|future| (Some(future), None)).collect();

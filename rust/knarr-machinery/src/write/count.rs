@@ -21,7 +21,7 @@ use crate::write::admit::{admission, denied};
 use crate::write::allocate::key_of;
 use crate::write::commit::{ExtraOps, Reads};
 
-/// The most pods that a write compares one by one. The rest of the transaction is left to other conditions.
+/// Maximum terminating pods that a transaction compares individually. Leaves room for its other conditions.
 const LAPSED_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
 pub(crate) fn counter_value(record: &Record) -> i64 {
@@ -69,7 +69,7 @@ impl Machinery {
             }
         }
         let mut full = Vec::new();
-        // Looked up only if a limit is reached.
+        // The usage released by terminating pods, computed only if a limit is reached.
         let mut lapsed: Option<ReleasedUsage> = None;
         for (counter, (add, max)) in changes.into_iter().filter(|(_, (add, _))| *add != 0) {
             let key = key_of(&counter);
@@ -94,8 +94,8 @@ impl Machinery {
             let too_many = freed > 0 && lapsed.as_ref().is_some_and(|lapsed| lapsed.pods.len() > LAPSED_COMPARES_MAX);
             let shared = begun && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
             if !shared {
-                // The counter does not exist yet, a member is not upgraded yet, or too many pods have lapsed to compare
-                // each: make sure that nobody else counts at the same time.
+                // Compare and set the counter instead of adding to it: it is missing or invalid, a member is not
+                // upgraded yet, or there are too many terminating pods to compare.
                 let revision = record.map_or(Revision(0), |record| record.mod_revision);
                 extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision });
                 extra.ops.push(Op::Put { key, value: Bytes::from(sum.to_string()), lease: 0 });
@@ -106,7 +106,7 @@ impl Machinery {
             }
             extra.ops.push(Op::Add { key, add });
         }
-        // The removal of a lapsed pod lowers the counter. Its share must not be given away a second time.
+        // Require the terminating pods to be unchanged. Removing one lowers the counter, freeing its usage twice.
         let pods = lapsed.map(|lapsed| lapsed.pods).filter(|pods| pods.len() <= LAPSED_COMPARES_MAX);
         for (key, revision) in pods.unwrap_or_default() {
             extra.compare.push(Compare::ModRevision { key, op: Cmp::Equal, revision });

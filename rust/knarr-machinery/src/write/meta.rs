@@ -54,7 +54,7 @@ pub(crate) fn ensure_namespace(entry: &KindEntry, namespace: &str, value: &mut V
     Err(Status::bad_request("the namespace of the provided object does not match the namespace sent on the request"))
 }
 
-/// Errors: 400 if the body's name differs from that in the path.
+/// Checks that the body's name equals the name in the path. Errors: 400.
 pub(crate) fn check_name(value: &Value, name_on_url: &str) -> Result<(), Status> {
     let given = name(value);
     if given.is_empty() {

@@ -34,10 +34,10 @@ pub(crate) enum Patch {
     Broken(Status),
 }
 
-/// The patches of custom objects: a strategic one needs the merge keys of a type.
+/// The patch types of custom objects. They lack the merge keys that a strategic merge patch needs.
 const CUSTOM_TYPES: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
-/// What a patch of only the status reads or changes.
+/// The paths that a status-only patch can read or change.
 const STATUS_PART: [&[&str]; 5] =
     [&["kind"], &["apiVersion"], &["metadata", "uid"], &["metadata", "resourceVersion"], &["status"]];
 
@@ -50,7 +50,7 @@ fn copy_status_part(from: &Value, to: &mut Value) {
     }
 }
 
-/// Errors: 415 for another media type, 413, 422 for invalid options.
+/// Parses a patch and its options. Errors: 413, 415 for an unknown media type, 422 for invalid options.
 pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, WriteOptions), Status> {
     body::check_size(&request.body)?;
     let media_type = body::media_type(&request.content_type);
@@ -136,7 +136,7 @@ impl Patch {
         warnings: &mut Vec<String>,
     ) -> Result<Value, Status> {
         let compiled = &request.kind.compiled;
-        // Nodes and controllers send these all the time, and most of an object is its spec and managedFields.
+        // Fast path for the frequent status-only patches: leave out spec and managedFields, the bulk of an object.
         let part = (compiled.custom.is_none() && self.changes_only_status()).then(|| {
             let mut part = Value::default();
             copy_status_part(old, &mut part);
@@ -156,7 +156,7 @@ impl Patch {
             return Err(decode_error(&shown(), &why));
         }
         let decoded = compiled.decode(value).map_err(|error| match self {
-            // The strategic patch is merged and converted; the others are decoded like a body.
+            // Match Kubernetes' messages: it converts the result of a strategic patch, but decodes the others.
             Patch::Strategic { .. } => decode_error(&shown(), error.converter_message()),
             _ => decode_error(&shown(), &error.to_string()),
         })?;
@@ -169,7 +169,7 @@ impl Patch {
         Ok(value)
     }
 
-    /// Whether it can be applied to [`STATUS_PART`] alone.
+    /// Whether the patch touches only [`STATUS_PART`].
     fn changes_only_status(&self) -> bool {
         let (Patch::Merge { patch, .. } | Patch::Strategic { patch, .. }) = self else { return false };
         let is_precondition = |name: &Str| name == "uid" || name == "resourceVersion";
@@ -179,7 +179,7 @@ impl Patch {
         })
     }
 
-    /// The patched document, and the patch's own strict errors.
+    /// Applies the patch to `old`. Also returns the duplicate-field errors of the patch itself.
     pub fn patch_document(
         &self,
         old: &Value,
@@ -202,7 +202,7 @@ impl Patch {
         }
     }
 
-    /// An apply's configuration merged into `live`, with its owners, not yet decoded.
+    /// Merges an apply configuration into `live` and updates managedFields. The result is not decoded yet.
     pub fn apply(
         &self,
         schema: Schema<'_>,
@@ -289,8 +289,8 @@ fn decode_error(shown: &str, why: &str) -> Status {
     Status::invalid("", "", "", vec![cause])
 }
 
-/// The JSON that a patch makes of `old`, with apiVersion and kind, which are not stored with an object. It is created
-/// again for an error, so that successful patches need no copy.
+/// Renders the patched document with apiVersion and kind, for an error message. It reapplies the patch, so that
+/// successful patches need not keep a copy.
 fn document(request: &Request, old: &Value, patch: &Patch) -> String {
     let strategic = |doc, _| Ok(doc);
     let value = patch.patch_document(old, strategic).map(|(value, _)| value).unwrap_or_default();

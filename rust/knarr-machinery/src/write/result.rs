@@ -8,7 +8,7 @@ use knarr_value::Value;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteKind {
     Create,
-    /// Also if nothing had to be changed.
+    /// Includes updates that changed nothing.
     Update,
     Remove,
 }
@@ -19,12 +19,12 @@ pub(crate) struct WriteResult {
     pub stored: Bytes,
     /// The value from which `stored` was encoded, if available.
     pub value: Option<Value>,
-    /// 0 for a dry run that created an object, which has no revision.
+    /// The object's revision; 0 for a dry-run create.
     pub revision: Revision,
 }
 
 impl WriteResult {
-    /// The object as it was read.
+    /// The result of a write that left `record` unchanged.
     pub fn unchanged(record: &Record) -> Self {
         Self { kind: WriteKind::Update, stored: record.value.clone(), value: None, revision: record.mod_revision }
     }

@@ -8,18 +8,18 @@ use std::fmt::Write as _;
 
 use knarr_schema::error::quote;
 
-/// Errors about longer paths go last. Looking up each of many long paths would take quadratic time.
+/// The longest path that is looked up, to avoid quadratic time. Errors about longer paths sort last.
 const PATH_BYTES_MAX: usize = 256;
 
 /// An open object or array.
 struct Container {
-    /// The length of its own path.
+    /// The length of the container's path.
     path_bytes: usize,
     /// The index of the current item; None in an object.
     index: Option<usize>,
 }
 
-/// body: valid JSON. errors: such as `unknown field "spec.x"`.
+/// Sorts errors such as `unknown field "spec.x"` by their position in `body`, which must be valid JSON.
 pub(crate) fn sort(body: &[u8], errors: &mut [String]) {
     // The offsets of the first two occurrences of each quoted path.
     let mut places: BTreeMap<String, Vec<usize>> =

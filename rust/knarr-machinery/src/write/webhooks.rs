@@ -1,5 +1,5 @@
-//! Applies the webhooks and policies that users have configured: first the webhooks that may change an object, one after
-//! another, and, when it is complete and valid, the policies and the webhooks that may refuse it.
+//! Runs user-configured admission. Mutating webhooks run first, in sequence. Policies and validating webhooks run once
+//! the object is complete and valid.
 //!
 //! Webhooks see objects as clients do, with apiVersion and kind, and the subresource scale as a Scale.
 //!
@@ -22,7 +22,7 @@ use crate::write::admit::denied;
 use crate::write::commit::{Reads, join_all};
 use crate::write::meta;
 
-/// What webhooks learn about a request, besides its objects.
+/// The attributes of an admission request, without its objects.
 pub struct Subject<'a> {
     pub operation: admission::Operation,
     pub resource: admission::Resource,
@@ -73,8 +73,8 @@ impl Subject<'_> {
     }
 }
 
-/// The mutating webhooks that were asked about a request. One with `reinvocationPolicy: IfNeeded` is asked again if the
-/// object was changed after its turn.
+/// Tracks which mutating webhooks to call again: those with `reinvocationPolicy: IfNeeded`, if the object changed after
+/// their call.
 #[derive(Default)]
 struct Reinvocation {
     second: bool,
@@ -92,9 +92,9 @@ impl Reinvocation {
 
 /// The result of a webhook that lets a request go on.
 enum WebhookOutcome {
-    /// With the version in which it has seen the object.
+    /// The webhook's response, and the version in which it received the object.
     Admitted(WebhookResponse, MatchedVersion),
-    /// It failed, and is optional.
+    /// The call failed, and the webhook has `failurePolicy: Ignore`.
     FailedOpen,
 }
 
@@ -148,7 +148,7 @@ impl<'a> View<'a> {
         Ok(value)
     }
 
-    /// Replaces an object by what webhooks have made of it.
+    /// Copies the webhooks' changes from `shown` back to `value`.
     fn take(&self, shown: Value, value: &mut Value) -> Result<(), Status> {
         if let Some(scale) = self.scale {
             let replicas = shown.path(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
@@ -167,8 +167,8 @@ impl<'a> View<'a> {
 }
 
 impl Machinery {
-    /// Lets the mutating webhooks change an object. If one does, the declared plugins see it again: a new container needs
-    /// the defaults of a LimitRange, too.
+    /// Runs the mutating webhooks. If they change the object, the built-in plugins run again, so that an injected
+    /// container gets its LimitRange defaults, for example.
     pub(crate) async fn run_mutating_webhooks(
         &self,
         request: &Request,
@@ -312,8 +312,8 @@ impl Machinery {
         self.admission_config().may_match(group, plural)
     }
 
-    /// Asks all webhooks about something that is not stored as such: a deletion, a stream to a pod, an eviction. The object
-    /// has apiVersion and kind. Returns warnings for the client.
+    /// Runs all webhooks and policies on a request that stores no object, such as a deletion, exec or eviction.
+    /// `object` has apiVersion and kind. Returns warnings for the client.
     pub fn review<'a>(
         &'a self,
         subject: &'a Subject<'_>,
@@ -371,7 +371,7 @@ impl Machinery {
         }
     }
 
-    /// Asks one webhook. None: it does not apply.
+    /// Calls one webhook. Returns None if it does not match the request.
     async fn call_webhook(
         &self,
         webhook: &Webhook,

@@ -77,7 +77,7 @@ impl View {
         paths.iter().map(slot).collect()
     }
 
-    /// The changed keys since the last call, each once, in order.
+    /// Takes the keys that have changed since the last call, sorted and without duplicates.
     pub fn take(&mut self, subscription: SubscriptionId) -> Vec<String> {
         match self.subscriptions.get_mut(subscription.0) {
             Some(found) => std::mem::take(&mut found.pending).into_iter().collect(),

@@ -9,7 +9,7 @@ use super::View;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SubscriptionId(pub usize);
 
-/// Keys are `namespace/name`; for cluster-scoped objects `/name`.
+/// How a changed object maps to keys. A key is `namespace/name`, or `/name` if cluster-scoped.
 #[derive(Clone)]
 pub enum Mapping {
     /// The object's own key.
