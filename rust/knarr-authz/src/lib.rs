@@ -2,7 +2,7 @@
 //!
 //! Knows: rules, roles, bindings, which rules apply to which user, which objects the pods of a node refer to, and
 //! Kubernetes' text for a refusal. Does not know: HTTP, tokens, certificates, the store, admission. Callers pass it
-//! objects as values ([`Authorizer::apply`], [`Authorizer::pods_changed`]) and ask for decisions
+//! objects as values ([`Authorizer::apply`], [`Authorizer::invalidate_node`]) and ask for decisions
 //! ([`Authorizer::authorize`]). It does no I/O and reads no clock.
 //!
 //! ```text

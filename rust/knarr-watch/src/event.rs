@@ -49,7 +49,7 @@ impl<'a> HubEvent<'a> {
 /// Encodes one event. Pure; called at most once per (event, kind, encoding).
 pub type Encoder = Arc<dyn Fn(&HubEvent<'_>) -> Bytes + Send + Sync>;
 
-/// An encoding of one resource, from `Hub::encoding`.
+/// An encoding of one resource, from `Hub::register_encoding`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct EncodingId(pub(crate) u16);
 
