@@ -122,7 +122,7 @@ pub(crate) fn object(
     }
 }
 
-/// An object that was just written, like [`object`]. If its value is available, protobuf is encoded from that, without
+/// Like [`object_response`], for an object that was just written. Encodes protobuf from its value if available, without
 /// parsing the text again.
 pub(crate) async fn written(
     machinery: &Machinery,
