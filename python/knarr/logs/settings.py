@@ -96,7 +96,7 @@ def normalize_url(text: str) -> str:
 
 @dataclass(frozen=True)
 class LogSettings:
-    """max_age_seconds, max_bytes: the retention of a node's own store. store: a VictoriaLogs that serves searches."""
+    """Log settings. max_age_seconds, max_bytes: a node's retention. store: a VictoriaLogs that serves searches."""
 
     collect: bool = True
     max_age_seconds: int = 7 * 24 * 3600

@@ -23,13 +23,13 @@ class LocalPod(NamedTuple):
 
     @property
     def address(self) -> str:
-        """Its own IPv4 address; "" in the host's network."""
+        """The pod's IPv4 address, or "" with hostNetwork."""
         return "" if self.pod["spec"].get("hostNetwork") else next((ip for ip in self.ips if ":" not in ip), "")
 
 
 class Attachment(NamedTuple):
-    """link: the node's end of the pod's veth pair. mac, netns: of the pod's end. gateway: the bridge's address.
-    port_mappings, result: in the plugins' format."""
+    """A pod's connection to the bridge. link: the node's end of the veth pair. mac, netns: the pod's end.
+    gateway: the bridge's address. port_mappings, result: in the CNI plugins' format."""
 
     sandbox_id: str
     link: str
@@ -73,7 +73,7 @@ class LocalPods:
         return [pod for pod in self._pods() if pod.address]
 
     def attachments(self) -> list[Attachment]:
-        """Omits pods without a CNI result. A result is final once the sandbox has an address, so it is cached."""
+        """Return the attachments of pods with a CNI result. They are cached, being final once a pod has an IP."""
         known, sandboxes = self._attachments, [pod.sandbox_id for pod in self.pods()]
         self._attachments = {each: known[each] if each in known else self._read(each) for each in sandboxes}
         return [each for each in self._attachments.values() if each is not None]

@@ -21,7 +21,7 @@ def repair(name: str, attachments: Sequence[Attachment]) -> None:
         return
     commands = []
     if name not in existing:
-        # The pods have cached the gateway's hardware address.
+        # Restore the old MAC address, which the pods have cached for their gateway.
         commands.append(f"link add {name} address {attached[-1].bridge_mac} type bridge")
     if name not in existing or "UP" not in existing[name]["flags"]:
         commands.append(f"link set {name} up")

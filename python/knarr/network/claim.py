@@ -158,7 +158,7 @@ def claimed(mark: Mark, bridge: str, holds_cluster: Callable[[str], bool], clear
 
 @contextmanager
 def hold_socket() -> Iterator[None]:
-    """Bind the socket, which only one process can. Raises ClaimError."""
+    """Bind the abstract socket, as a lock on the namespace. Raises ClaimError."""
     end = time.monotonic() + HOLD_SECONDS_MAX
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as holder:
         while True:

@@ -1,4 +1,4 @@
-"""Limits the size of the objects of which a node keeps parsed copies. Each watch has a share for each namespace."""
+"""Limits the memory of the parsed objects that a node caches. Each namespace gets a share of each watch."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ SELECTOR_BYTES_MAX = 1024
 
 
 class CopyLimit:
-    """fields: returns the parts of an object that the node keeps.
+    """The memory limit of one watch. fields: returns the parts of an object that the node keeps.
     fallback: returns a small replacement for an object that does not fit, or None to treat it as deleted.
     """
 

@@ -95,7 +95,7 @@ class ClusterDns:
         return LISTEN_PORTS[-1]
 
     def _configure_link(self) -> None:
-        """The alias is the node's claim on the network namespace, so a recreated link gets it back."""
+        """Create or repair the DNS link. A recreated link gets back its alias, the node's claim on the namespace."""
         link = next(iter(ip_json("address", "show", "dev", LINK)), {})
         if not link:
             ip("link", "add", LINK, "type", "bridge")
@@ -108,7 +108,7 @@ class ClusterDns:
             ip("link", "set", LINK, "up")
 
     def set_clients(self, namespaces: dict[str, str]) -> None:
-        """The namespaces of this node's pods, by address. Each has a share of the server."""
+        """Set the namespace of each local pod address, so that the server can limit queries per namespace."""
         self._server.set_clients(namespaces)
 
     def put(self, service: Service, backends: Backends) -> None:

@@ -11,8 +11,8 @@ map `services`. The chain `of_N` writes a random number below N into the packet'
 Adding or removing an endpoint changes one element, and one more because N changes. Each endpoint keeps its number as
 long as it exists. When one is removed, the last one takes its number.
 
-Session affinity must outlast such a move. There the drawn number leads through the map `ids` to an id that depends only
-on the endpoint, `endpoints` has the ids, and the map `affinity_NAMESPACE` remembers each client's.
+Session affinity must survive renumbering. So the map `ids` turns the random number into an id that depends only
+on the endpoint, `endpoints` is keyed by these ids, and the map `affinity_NAMESPACE` stores each client's id.
 
 Chains are created on demand: one for each N in use, and one for each (N, seconds, namespace) with session affinity.
 The map `guarded` sends new connections to a load balancer's address through a chain that drops those from outside the
@@ -42,7 +42,7 @@ from knarr.network.services import Backends, Endpoint, Service, ServicePort, usa
 NUMBER = "meta priority"
 FIRST, FIRST_EXTERNAL, FIRST_LOCAL = 0x6B0000, 0x6C0000, 0x6D0000
 FIRST_SPARE = 0x6E0000
-"""Numbers that are never drawn, for UDP endpoints that get no new flows. Being in the map keeps their existing ones."""
+"""The first number for draining UDP endpoints. They are never picked, but being in the map preserves their flows."""
 FIRST_ID, IDS = 0x6B000000, 0x1000000
 ENDPOINTS_MAX = 0x1000
 MASQUERADE = 0x4000
@@ -51,7 +51,7 @@ AFFINITY_PREFIX = "affinity_"
 
 SERVICE, NODE_PORT = "ip daddr . meta l4proto . th dport", "meta l4proto . th dport"
 OUTSIDE = "ip saddr != @cluster fib saddr type != local"
-"""Neither a pod of the cluster nor this node itself."""
+"""Matches packets that come from neither a pod nor this node."""
 
 Endpoints = list[tuple[str, int]]
 
@@ -62,7 +62,7 @@ class Chain(Protocol):
     @property
     def name(self) -> str: ...
     def rules(self) -> list[str]:
-        """In nftables' syntax."""
+        """Return the chain's rules in nftables syntax."""
         ...
 
 
@@ -74,7 +74,7 @@ class SourceRangeChain:
 
     @staticmethod
     def of(sources: Iterable[str]) -> SourceRangeChain:
-        """IPv6 ranges match nothing."""
+        """Build the chain from CIDRs, ignoring IPv6 ranges."""
         ranges = (IPv4Network(text, strict=False) for text in sources if ":" not in text)
         return SourceRangeChain(tuple(map(str, collapse_addresses(ranges))))
 
@@ -88,7 +88,7 @@ class SourceRangeChain:
 
 @dataclass(frozen=True, slots=True)
 class BalancingChain:
-    """How to choose one of `count` endpoints."""
+    """A chain that picks one of `count` endpoints at random."""
 
     count: int
     first: int = FIRST  # the lowest endpoint number
@@ -129,7 +129,7 @@ class BalancingChain:
         return [
             *masquerade,
             f"{recall} {remember} jump {pick}",
-            # The jump has returned, so the endpoint is gone. An update would not replace the value.
+            # If the jump returns, the endpoint is gone. Delete the entry, because `update` keeps the old value.
             f"{recall} delete @{clients} {{ {client} : {NUMBER} }}",
             draw,
             f"{NUMBER} set {ids}",
@@ -162,7 +162,7 @@ def service_elements(
     """The elements of one Service in the maps of the IPv4 table.
 
     numbering: by port, the endpoints in the order of their numbers. The caller keeps it between calls, and it is
-    changed in place. zone: that of this node. denied: address, protocol and number of the ports that others have; the
+    changed in place. zone: this node's zone. denied: (address, protocol, port) of ports that are already taken; the
     address of a node port is "".
     """
     made = Elements()
@@ -188,7 +188,7 @@ def service_elements(
         if service.external_local:
             here = assign_numbers(numbering, f"{port_key(port)} here", usable_endpoints(candidates, local=True))
         elif service.balanced:
-            # Pods on this node see the client's address; without one, the packets go to other nodes.
+            # Prefer local endpoints, which see the client's address. Without any, forward to other nodes.
             here = assign_numbers(numbering, f"{port_key(port)} here", usable_endpoints(candidates, local=True)) or None
         serving = [(each.address, number) for each, number in candidates if port.protocol == "udp" and each.serving]
         for address in cluster:
@@ -196,7 +196,7 @@ def service_elements(
             add_port(
                 made, "services", f"{address} . {port.protocol} . {port.port}", PortTargets(service, internal, serving)
             )
-        # Addresses that may be this node's own: only the Service's ports are taken there.
+        # An external address may be this node's own, so only the Service's ports are intercepted or refused.
         reached = PortTargets(service, external, serving, here, FIRST if service.external_local else FIRST_EXTERNAL)
         for key in [f"{address} . {port.protocol} . {port.port}" for address in outside]:
             if not add_port(made, "services", key, reached):
@@ -215,7 +215,7 @@ def service_elements(
 
 
 class PortTargets(NamedTuple):
-    """The endpoints for packets to a Service. serving: those whose flows go on. here: those for external clients,
+    """The endpoints of a Service port. serving: those that keep their UDP flows. here: those for external clients,
     if they differ."""
 
     service: Service
@@ -257,8 +257,8 @@ def _verdict(chain: BalancingChain) -> tuple[str, frozenset[Chain]]:
 
 
 def affinity_ids(endpoints: Endpoints, first: int) -> dict[tuple[str, int], int]:
-    """A distinct id for each endpoint, which stays when others come and go. An endpoint has another one among those for
-    external clients, so that these cannot keep an endpoint that the traffic policy now forbids."""
+    """Give each endpoint a distinct id that is stable as others come and go. Local-only traffic has a separate id
+    range, so that external clients cannot stick to an endpoint that the traffic policy now forbids."""
     owners: dict[int, tuple[str, int]] = {}
     for endpoint in sorted(endpoints):
         offset = crc32("{}:{}".format(*endpoint).encode()) % IDS
@@ -326,7 +326,7 @@ class Difference:
 
 
 def split_by_port(changes: Difference, size: int) -> list[Difference]:
-    """Parts of about this many elements, for the table of Services. Each port of an address changes in one part."""
+    """Split Service changes into batches of about `size` elements, keeping each address and port in one batch."""
     if len(changes.delete) + len(changes.add) <= size:
         return [changes]
 
@@ -362,7 +362,7 @@ class DesiredState:
         self._new_maps: set[str] = set()
 
     def put(self, owner: Owner, part: Elements) -> int:
-        """Returns the number of changed elements."""
+        """Replace an owner's elements, and return how many changed."""
         self._new_maps.update(part.maps)
         self._new_chains |= part.chains
         if part.chains:
@@ -372,14 +372,14 @@ class DesiredState:
         return self._entries.put(owner, part.maps)
 
     def in_use(self) -> tuple[set[Chain], set[str]]:
-        """The chains, and the names of the maps."""
+        """Return the chains and the map names that any owner uses."""
         return {chain for chains in self._chains.values() for chain in chains}, self._entries.names()
 
     def whole(self) -> Elements:
         return Elements(self._entries.whole(), {chain for chains in self._chains.values() for chain in chains})
 
     def take(self) -> Difference | None:
-        """None: the changes are not known, so use `whole`."""
+        """Return and clear the pending changes. None means that they are unknown, so the caller must load `whole`."""
         changes, chains, maps = self._entries.take(), self._new_chains, self._new_maps
         self._new_chains, self._new_maps = set(), set()
         return None if changes is None else Difference.of(changes, chains, maps)

@@ -30,7 +30,7 @@ Matches = Mapping[str, Sequence[str]]
 
 
 def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) -> Matches:
-    """bridge: "" if the runtime has a network of its own. The addresses are those of the Services, or ""."""
+    """Return the packets to accept. bridge: "" if the runtime has its own network. Each Service IP may be ""."""
     ranges, link = cluster_cidr.split(","), f" -i {bridge}" if bridge else ""
     services = [(address, port) for address, port in ((dns_address, 53), (api_address, 443)) if address]
     return {
@@ -45,7 +45,7 @@ def matches(cluster_cidr: str, bridge: str, dns_address: str, api_address: str) 
         "FORWARD": [
             *(f"{end} {pods}" for pods in ranges for end in ("-s", "-d")),
             f"-m mark --mark {MASQUERADE:#x}/{MASQUERADE:#x}",  # a node port whose endpoint is not in the pod network
-            # Only the first packet of such a connection has the mark.
+            # Accept the rest of such a connection, because only its first packet has the mark.
             "-m conntrack --ctstate DNAT -m conntrack --ctstate RELATED,ESTABLISHED",
         ],
         "OUTPUT": [f"-d {pods}" for pods in ranges],  # probes and webhooks
@@ -73,7 +73,7 @@ def plan_commands(listed: str, desired: Matches) -> list[str]:
 
 
 def apply(desired: Matches, cluster_cidr: str) -> None:
-    """Does nothing on a host that does not use iptables. Raises OSError."""
+    """Install the accept rules. Does nothing on a host that does not use iptables. Raises OSError."""
     listed = iptables("-S").stdout
     _commit(plan_commands(listed, desired))
     if f"-N {docker.CHAIN}\n" in listed:
@@ -81,7 +81,7 @@ def apply(desired: Matches, cluster_cidr: str) -> None:
 
 
 def repair(nft: Nft, desired: Matches, cluster_cidr: str) -> None:
-    """Like `apply`, for repeated calls with the same arguments. Only nftables announces its changes."""
+    """Call `apply` again. With the nftables backend, which reports changes, do so only if the table has changed."""
     if _uses_nftables():
         nft.check_if_changed("ip filter", lambda: apply(desired, cluster_cidr))
     else:

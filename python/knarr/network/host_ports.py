@@ -26,7 +26,7 @@ SHARED_JUMPS = {
 }
 """Chain and target of the plugin's rules that all pods need."""
 TEARDOWN_SECONDS = 1.0
-"""A sandbox that is being stopped loses its rules first, and usually its link within this time."""
+"""The wait before restoring rules. A stopping sandbox loses its rules first, and usually its link within this time."""
 
 
 def intact_sandboxes(listed: str) -> set[str]:
@@ -37,16 +37,16 @@ def intact_sandboxes(listed: str) -> set[str]:
 
 
 class HostPorts:
-    """network: the name in the CNI configuration. bin_dirs: where the plugin may be."""
+    """Repairs hostPort rules. network: the name in the CNI configuration. bin_dirs: the plugin's search path."""
 
     def __init__(self, network: str, bin_dirs: Sequence[str]) -> None:
         self._network, self._path = network, os.pathsep.join(bin_dirs)
         self._restored: dict[str, Attachment] = {}
 
     def repair(self, attachments: Sequence[Attachment]) -> None:
-        """Raises OSError."""
+        """Restore the missing hostPort rules of these pods. Raises OSError."""
         desired = {each.sandbox_id: each for each in attachments if each.port_mappings}
-        # If rules were restored just after the runtime removed them, nobody else would remove them again.
+        # Delete the restored rules of pods that are gone: the runtime may have done its cleanup before the restore.
         for sandbox_id in self._restored.keys() - desired.keys():
             self._run("DEL", self._restored[sandbox_id])
             del self._restored[sandbox_id]

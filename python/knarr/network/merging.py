@@ -19,7 +19,7 @@ Maps = Mapping[str, Mapping[str, Value]]
 
 
 class Change(NamedTuple, Generic[Value]):
-    """None: the key does not exist."""
+    """The change of one map entry. None means that the key is absent."""
 
     map: str
     key: str
@@ -50,7 +50,7 @@ class MergedMaps(Generic[Value]):
 
     def __init__(self) -> None:
         self._parts: dict[Owner, Maps[Value]] = {}
-        # Nearly all keys have one owner, and a sorted list for each would double the memory.
+        # A single owner is stored without a list. That is the usual case, and lists would double the memory.
         self._owners: dict[str, dict[str, Owner | list[Owner]]] = {}
         self._before: dict[tuple[str, str], Value | None] | None = None
 
@@ -89,7 +89,7 @@ class MergedMaps(Generic[Value]):
         return len(changes)
 
     def take(self) -> list[Change[Value]] | None:
-        """The changes since the last call. None at the first one: everything is new, so use `whole`."""
+        """Return and clear the pending changes. The first call returns None, and the caller must use `whole`."""
         before, self._before = self._before, {}
         if before is None:
             return None

@@ -48,7 +48,7 @@ LOCK = threading.RLock()
 ELEMENTS_PER_COMMAND = 500
 # libnftables needs two kilobytes for each element of a transaction
 ELEMENTS_PER_TRANSACTION = 5000
-# Unused chains and sets are deleted when so many names, or so much text of rules, have been added.
+# Unused chains and sets are deleted after this many names, or characters of rules, have been added.
 SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
 LOOPBACK_GUARD = """
     chain to_loopback { iifname "lo*" accept; ct direction reply accept; drop; }
@@ -58,7 +58,7 @@ LOOPBACK_GUARD = """
         ip saddr 127.0.0.0/8 goto to_loopback
     }
 """
-"""The CNI plugin portmap sets `route_localnet`, after which the kernel accepts loopback addresses from pods
+"""Drops pods' packets with loopback addresses, which the kernel accepts once portmap has set `route_localnet`
 (CVE-2020-8558). This comes before NAT, so it also covers a hostPort on 127.0.0.1."""
 
 
@@ -68,7 +68,7 @@ class NftError(Exception):
 
 @cache
 def library() -> ctypes.CDLL:
-    """Raises NftError."""
+    """Load libnftables. Raises NftError."""
     try:
         loaded = ctypes.CDLL(ctypes.util.find_library("nftables") or "libnftables.so.1")
     except OSError as cause:
@@ -105,7 +105,7 @@ class Nft:
 
     def _open(self, nft: ctypes.CDLL) -> None:
         try:
-            netlink.connect().close()  # if this fails in the library, it ends the process
+            netlink.connect().close()  # Test netlink first: libnftables exits the process if it fails.
         except OSError as cause:
             raise NftError(f"cannot reach the kernel's netfilter: {cause}") from None
         self._context = ctypes.c_void_p(nft.nft_ctx_new(0))
@@ -295,12 +295,12 @@ class ServiceTable(ClusterTable):
         return base(self.cluster_cidr)
 
     def _write(self, changes: Difference) -> int:
-        """The whole table must be loaded at once, or Services would be missing for a moment."""
+        """Write changes in batches. A full load is one transaction, or Services would be missing for a moment."""
         return sum(map(super()._write, split_by_port(changes, ELEMENTS_PER_TRANSACTION) if self.loaded else [changes]))
 
     def declaration(self, name: str) -> str:
-        """The default timeout is there because nftables 1.0.2 ignores the one in a rule. Without a size, the kernel
-        allows 65,535 clients, and reserves no memory for them."""
+        """Declare an affinity map. It needs a default timeout, because nftables 1.0.2 ignores a rule's. Without a
+        size, the kernel allows 65,535 clients and reserves no memory for them."""
         if not name.startswith(AFFINITY_PREFIX):
             return ""
         return f"typeof ip saddr . {SERVICE} : {NUMBER}; flags dynamic,timeout; timeout {AFFINITY_SECONDS}s;"
@@ -326,7 +326,7 @@ class PolicyTable(ClusterTable):
     name = "knarr-policies"
 
     def base(self) -> list[str]:
-        # A node would unwrap a pod's packet to our tunnel, and trust the source address inside it.
+        # Drop pods' packets to our VXLAN tunnel: a node would decapsulate them and trust the inner source address.
         tunneled = f"ip saddr {{ {self.cluster_cidr} }} udp dport {VXLAN_PORT} @th,96,24 {VXLAN_ID}"
         return self.replacement(f"""
     map ingress {{ type ipv4_addr : verdict; }}
@@ -354,8 +354,8 @@ def base(cluster_cidr: str) -> list[str]:
     """The table without elements, replacing the existing one.
 
     A pod's packet that conntrack finds invalid is dropped: it would skip NAT, and its receiver would reset the
-    connection. Only the first NAT of a connection counts, so one that changes nothing keeps the rules of hostPorts away
-    from the ports in `host_owned`.
+    connection. Ports in `host_owned` get a no-op DNAT, which shields them from hostPort rules, because only the
+    first NAT of a connection counts.
     """
     service, node = SERVICE, NODE_PORT
     target = "ip daddr . th dport"
@@ -414,7 +414,7 @@ def render_commands(changes: Difference, table: str = f"ip {TABLE}") -> list[str
     """The nftables commands for a difference: new chains, then deletions, then additions."""
     commands = [f"add chain {table} {chain.name}" for chain in changes.chains]
     for chain in changes.chains:
-        name = chain.name  # it may be a hash of all the rules
+        name = chain.name  # Compute it once: it may be a hash of all the rules.
         commands += [f"add rule {table} {name} {rule}" for rule in chain.rules()]
     for name, keys in group_by_map((name, key) for name, key in changes.delete):
         commands += element_commands("delete", table, name, keys)

@@ -117,11 +117,11 @@ class NodeNetwork:
             def start(name: str, run: Callable[[], Awaitable[None]], critical: bool = True) -> None:
                 tasks.create_task(supervise(name, run, critical=critical))
 
-            # The network of another runtime may have no bridge.
+            # Not critical with an external runtime, whose network may have no bridge.
             start("kernel-settings", partial(reconcile, self._configure_kernel, kernel.HINT), critical=own_network)
             start("node-addresses", self._routes.nodes.informer.run)
             start("pod-ranges", self._ranges.informer.run)
-            # Without the added ranges, the other tasks would remove what the previous process made for them.
+            # Wait for the added ranges, or the other tasks would remove their existing routes and rules.
             await self._ranges.informer.synced.wait()
             hint = "check the output of `iptables -S`"
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
@@ -138,17 +138,17 @@ class NodeNetwork:
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
     async def secure_pod(self, uid: str, new: bool = False) -> None:
-        """Wait until the policies for the pod's running sandbox are in force. new: it has had no container yet. Raises
+        """Wait until the policies for the pod's sandbox are enforced. new: the pod has had no container yet. Raises
         NetworkError."""
         self._update_dns_clients()
         await self._enforcer.secure_pod(uid, new)
 
     def check_host_ports(self) -> None:
-        """Call it when a pod with hostPorts starts."""
+        """Check for port conflicts. Call this when a pod with hostPorts starts."""
         self._proxy.rescan()
 
     async def _run_proxy(self) -> None:
-        await self._routes.nodes.informer.synced.wait()  # before that, it could take the ports of other nodes
+        await self._routes.nodes.informer.synced.wait()  # Otherwise the proxy could take other nodes' ports.
         await self._proxy.run()
 
     async def _configure_kernel(self) -> None:
@@ -164,7 +164,7 @@ class NodeNetwork:
         await asyncio.to_thread(firewall.repair, self._tables, desired, cluster_cidr)
 
     async def _serve_dns(self, server: dns.ClusterDns) -> None:
-        await self._proxy.synced.wait()  # before that, it would deny that existing Services exist
+        await self._proxy.synced.wait()  # Otherwise existing Services would get NXDOMAIN.
         await reconcile(partial(self._configure_dns, server), dns.HINT)
 
     async def _configure_dns(self, server: dns.ClusterDns) -> None:
@@ -180,7 +180,7 @@ class NodeNetwork:
             await asyncio.to_thread(self._masquerade.configure, cidrs)
 
     async def _repair_bridge(self) -> None:
-        # Pods from a range that the node had earlier must not bring that range back.
+        # Skip pods from a former pod CIDR, so that the repair does not restore that range.
         current = [each for each in self._local.attachments() if str(each.gateway.network) in self._pod_cidrs()]
         repair = partial(bridge.repair, self._config.bridge, current)
         await asyncio.to_thread(self._links.check_if_changed, repair, current)

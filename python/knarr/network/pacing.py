@@ -1,6 +1,6 @@
 """Gives each namespace a share of the time of one network task.
 
-A namespace that has used up its share waits. Its changes are combined meanwhile, so it only gets them later.
+A namespace that has used up its share waits. Its changes are coalesced and applied later, never dropped.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ BURST_CPU_SECONDS = 2.0
 TURN_SECONDS = 0.02
 """How long a task computes before it lets the others run."""
 ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS = 30e-6, 100e-6
-"""Estimates for libnftables and the kernel. A transaction serves many namespaces, so it cannot be measured for one."""
+"""The estimated CPU cost in libnftables and the kernel. Namespaces share a transaction, so it cannot be measured."""
 
 
 class Pacer:
-    """Counts the CPU time of a task that works for many namespaces. charged_seconds: for all of them."""
+    """Accounts a task's CPU time by namespace. `charged_seconds` is the total."""
 
     def __init__(
         self, clock: Callable[[], float] = time.monotonic, cpu_clock: Callable[[], float] = time.thread_time
@@ -31,7 +31,7 @@ class Pacer:
         self.charged_seconds = 0.0
 
     def delay(self, namespace: str) -> float:
-        """The seconds until the namespace may go on."""
+        """Return the seconds until the namespace may continue."""
         return _context(namespace).run(self._rate.delay)
 
     def charge(self, namespace: str, cpu_seconds: float) -> None:
@@ -81,6 +81,6 @@ async def run_in_turns(steps: Iterable[None]) -> None:
     began = time.monotonic()
     for _ in steps:
         if time.monotonic() - began > TURN_SECONDS:
-            # A request takes many passes of the event loop, and without a delay it would get only one in each turn.
+            # Sleep instead of just yielding, because a request needs many iterations of the event loop.
             await asyncio.sleep(TURN_SECONDS / 10)
             began = time.monotonic()

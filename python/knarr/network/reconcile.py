@@ -16,10 +16,10 @@ CHECK_SECONDS = 5.0
 """Interval of the checks for changes by other programs."""
 GATHER_SECONDS = 0.01
 BUSY_SECONDS = 0.1
-"""If a change follows a round so soon, more are likely to come."""
+"""A change within this time after a round starts a longer batch, because more are likely to follow."""
 RETRY_SECONDS_FIRST = 0.25
 FAILURES_TOLERATED = 2
-"""A round can collide with a firewall reload or with a pod that is being removed. That is no reason to be NotReady."""
+"""Failed rounds before the node is NotReady. A round can collide with a firewall reload or a pod's removal."""
 REASON_CHARACTERS_MAX = 300
 
 

@@ -75,7 +75,7 @@ class Service:
         return self.proxied and not self.headless and not self.external_name
 
     def addresses_for(self, port: ServicePort) -> list[str]:
-        """The external IPv4 addresses on which it asks for this port."""
+        """Return the external IPv4 addresses on which the Service claims this port."""
         withheld = () if self.granted is None or (port.protocol, port.port) in self.granted else self.balancers
         return [each for each in self.external_addresses if ":" not in each and each not in withheld]
 
@@ -87,8 +87,8 @@ class Service:
 
 @dataclass(frozen=True, slots=True)
 class Endpoint:
-    """One endpoint address of a Service. local: on this node. zones, for_this_node: whom its hints say it should
-    serve; empty and None without such hints."""
+    """One endpoint address of a Service. local: on this node. zones, for_this_node: its topology hints, which
+    are empty and None if it has none."""
 
     address: str
     hostname: str = ""
@@ -154,7 +154,7 @@ def parse_service(item: Object, warn: Warn = ignore) -> Service:
     is_balancer = kind == "LoadBalancer"
     balanced = is_balancer and not spec.get("loadBalancerClass")
     ingress = ((item.get("status", {}).get("loadBalancer") or {}).get("ingress") or []) if is_balancer else []
-    # A load balancer in the mode Proxy must see the traffic itself.
+    # Skip addresses with ipMode Proxy, whose traffic must pass through the load balancer.
     direct = [each["ip"] for each in ingress if each.get("ip") and each.get("ipMode") != "Proxy"]
     balancers = parse_addresses(direct, warn)
     external_ips = truncate(EXTERNAL_IPS_MAX, spec.get("externalIPs") or [], "externalIPs", warn)
@@ -181,7 +181,7 @@ def parse_service(item: Object, warn: Warn = ignore) -> Service:
         proxied=PROXY_NAME_LABEL not in labels and HEADLESS_LABEL not in labels,
         balanced=balanced,
         sources=tuple(map(str, parse_each(parse_network, sources, warn))),
-        guarded=balancers if sources else (),  # also if no range is valid: then nobody is let in
+        guarded=balancers if sources else (),  # If no range is valid, all clients are blocked.
         health_port=(spec.get("healthCheckNodePort") or 0) if local and is_balancer else 0,
         balancers=frozenset(balancers) or NO_ADDRESSES,
         granted=granted_ports(ingress) if balanced else None,
@@ -206,7 +206,7 @@ def parse_addresses(texts: list[str] | None, warn: Warn) -> tuple[str, ...]:
 
 
 def source_ranges(item: Object) -> list[str]:
-    """Who may use a load balancer; empty for everybody. The field wins over the older annotation."""
+    """Return the CIDRs that may use a load balancer; empty allows all. The field overrides the older annotation."""
     annotation = (item["metadata"].get("annotations") or {}).get(SOURCE_RANGES_ANNOTATION, "").strip()
     return item.get("spec", {}).get("loadBalancerSourceRanges") or (annotation.split(",") if annotation else [])
 
@@ -254,7 +254,7 @@ def parse_slice(item: Object, node: str, warn: Warn = ignore) -> Slice:
                 zones=tuple(hint.get("name") for hint in hints.get("forZones") or ()),
                 for_this_node=node in nodes if nodes else None,
             )
-            # the meaning of further addresses is undefined
+            # Use only the first address: the API does not define the meaning of the others.
             for address in parse_each(address_of, (each.get("addresses") or [])[:1], warn)
         ]
     return Slice(meta["namespace"], meta["name"], service, family, tuple(ports), tuple(endpoints))

@@ -20,7 +20,7 @@ Warn = Callable[[str], None]
 LEADING_ZEROS = re.compile(r"(?<![^.:/])0+(?=[0-9a-fA-F])")
 OCTET = r"(?:25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 CANONICAL_IPV4 = re.compile(rf"{OCTET}(?:\.{OCTET}){{3}}")
-"""Such a text needs no parsing, which takes ten times as long."""
+"""The fast path: a matching address skips parsing, which takes ten times as long."""
 CANONICAL_IPV4_RANGE = re.compile(rf"({CANONICAL_IPV4.pattern})/(3[0-2]|[12]?[0-9])")
 MAPPED_PREFIX_BITS = 96
 PORT_MAX = 65535
@@ -31,7 +31,7 @@ def ignore(_message: str) -> None:
 
 
 def parse_address(text: str) -> IPv4Address | IPv6Address:
-    """Raises ValueError."""
+    """Parse an IP address, converting an IPv4-mapped one to IPv4. Raises ValueError."""
     try:
         address = ip_address(_normalized(text))
     except ValueError:
@@ -40,7 +40,7 @@ def parse_address(text: str) -> IPv4Address | IPv6Address:
 
 
 def parse_network(text: str) -> IPv4Network | IPv6Network:
-    """Bits after the prefix are cleared. Raises ValueError."""
+    """Parse a CIDR, clearing its host bits. Raises ValueError."""
     try:
         network = ip_network(_normalized(text), strict=False)
     except ValueError:
@@ -66,7 +66,7 @@ def _normalized(text: str) -> str:
 
 
 def parse_port(number: object) -> int:
-    """Raises ValueError."""
+    """Validate a port number. Raises ValueError."""
     if not isinstance(number, int) or not 0 < number <= PORT_MAX:
         raise ValueError(f"{number!r} is not a port number")
     return number

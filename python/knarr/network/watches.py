@@ -25,7 +25,7 @@ REASON = "NetworkConfigIgnored"
 TOO_LARGE = "it gets or allows no traffic until it changes: its namespace has too much data of this kind for the node"
 WARNINGS_PER_EVENT = 3
 REJECTED_SECONDS_MAX = 10.0
-"""Masters that have just come back may reject a watch for a moment."""
+"""How long a watch may be rejected before it counts as lost. A restarted master may reject it briefly."""
 
 Record = Callable[[Event], None]
 
@@ -33,7 +33,7 @@ Record = Callable[[Event], None]
 class Watch:
     """One watched resource. Its informer keeps its position, so a restarted task goes on where it failed.
 
-    put: takes a new or changed object, and returns False if nothing relevant has changed. changed: set otherwise.
+    put: takes a new or changed object. Unless it returns False (no relevant change), the latch `changed` is set.
     pacer: delays the objects of a namespace that has used up its time.
     The other arguments are the informer's. The objects are not stored: `put` keeps what it needs.
     """
@@ -77,19 +77,19 @@ class Watch:
         )
 
     async def wait_listed(self) -> None:
-        """Wait until `put` has had all objects of the first list."""
+        """Wait until all objects of the first list have been passed to `put`."""
         await self.informer.synced.wait()
         await run_in_turns(self._handle_delayed())
 
     def has_handled(self, key: Key, resource_version: str) -> bool:
-        """Whether `put` has had this version of an object, or a later one."""
+        """Whether this version of an object, or a later one, has been passed to `put`."""
         known = None if key in self._delayed.get(key[0], ()) else self.sink.versions.get(key)
         return known is not None and int(known.resource_version) >= int(resource_version)
 
     def is_lost(self) -> bool:
         """Whether the server keeps rejecting the watch, so that objects change unnoticed. Call it regularly.
 
-        It does not count if no master responds, or none can reach the store: then the objects do not change either.
+        An outage of all masters or of the store does not count, because objects cannot change then.
         """
         error, failures = self.informer.error, self.informer.failures
         if error is None or not HTTPStatus.BAD_REQUEST <= error.code < HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -116,8 +116,8 @@ class Watch:
                 return
             self._delayed[namespace] = OrderedDict()
             self._resume_timer.set(self._delayed)
-        self._delayed[namespace][key] = marshal.dumps(item)  # the dicts take ten times as much memory
-        if item is None:  # an object that replaces it must come first
+        self._delayed[namespace][key] = marshal.dumps(item)  # Serialized, it takes a tenth of the memory.
+        if item is None:  # Queue a deletion last, after any object that replaces the deleted one.
             self._delayed[namespace].move_to_end(key)
 
     def _resume(self) -> None:

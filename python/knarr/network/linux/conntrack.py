@@ -30,7 +30,7 @@ NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
 
 @dataclass(frozen=True, slots=True)
 class Flow:
-    """sent_to: the client's destination; answered_by: the chosen endpoint, or the same if there was none. original: the
+    """A tracked UDP flow. sent_to: the client's destination. answered_by: the destination after DNAT. original: the
     attribute that identifies the flow for the kernel. stranded: it has had no reply and is not masqueraded, like a flow
     that began while our rules were missing."""
 
@@ -56,8 +56,8 @@ class UdpTargets:
     def update(
         self, deleted: Iterable[tuple[str, str]], added: Iterable[tuple[str, str, str]], replaced: bool = False
     ) -> Targets:
-        """Takes the map, key and value of elements. Returns all targets, also the ports that have just lost their last
-        endpoint; nothing if none has changed."""
+        """Apply deleted and added elements. Returns all targets, including ports that have just lost their last
+        endpoint, or {} if no UDP port has changed."""
         changed = set(self._elements if replaced else ())
         if replaced:
             self._elements = {}
@@ -82,7 +82,7 @@ class UdpTargets:
 
 
 def _destination(name: str, key: str) -> Address | None:
-    """Where clients send to, for an element with a UDP endpoint."""
+    """Return the Service address and port of a UDP endpoint's element, or None for other elements."""
     if name not in ("endpoints", "node_endpoints") or not is_udp(key):
         return None
     words = key.split(" . ")
@@ -90,7 +90,7 @@ def _destination(name: str, key: str) -> Address | None:
 
 
 def is_stale_flow(flow: Flow, wanted: Targets) -> bool:
-    """Whether its endpoint no longer belongs to the Service that its client uses."""
+    """Whether the flow's endpoint no longer belongs to its Service."""
     ends = wanted.get(flow.sent_to)
     if ends is None and (flow.answered_by != flow.sent_to or flow.stranded):
         ends = wanted.get(("", flow.sent_to[1]))

@@ -21,7 +21,7 @@ MODULES = {
 }
 """What each module is needed for. The kernel loads all but br_netfilter on demand."""
 BRIDGE_FILTER = "net.bridge.bridge-nf-call-iptables"
-"""Without it, the bridge passes a reply from a pod of the same node on without undoing the Service's DNAT."""
+"""Without this sysctl, the bridge forwards replies between local pods without undoing the Service's DNAT."""
 SYSCTLS = {"net.ipv4.ip_forward": "1", BRIDGE_FILTER: "1"}
 HINT = "install kmod and the kernel's modules, run `modprobe br_netfilter`, and check that /proc/sys is writable"
 SYSCTL_DIR = Path("/proc/sys")
@@ -46,19 +46,19 @@ def sysctl_path(name: str) -> Path:
 
 
 def load_module(name: str) -> None:
-    """Raises OSError."""
+    """Run modprobe. Raises OSError."""
     done = run("modprobe", name)
     if done.returncode:
         raise OSError(f"`modprobe {name}` failed: {done.stderr.strip()}")
 
 
 def raise_connection_limit() -> None:
-    """The kernel's default can be as low as 8,192 tracked connections. A higher limit than ours stays."""
+    """Raise nf_conntrack_max, whose default can be as low as 8,192. A higher setting is kept."""
     path = sysctl_path("net.netfilter.nf_conntrack_max")
     desired = max(CONNECTIONS_PER_CPU * (os.cpu_count() or 1), CONNECTIONS_MIN)
     try:
         if 0 < int(path.read_text()) < desired:
             path.write_text(str(desired))
     except OSError as error:
-        # It appears with the first NAT rule, and only the machine's first network namespace may change it.
+        # The sysctl appears with the first NAT rule, and is writable only in the initial network namespace.
         log.debug("could not raise the limit of tracked connections: error=%s", error)

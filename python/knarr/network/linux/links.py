@@ -18,7 +18,7 @@ COMMAND_SECONDS_MAX = 60
 def run(
     *command: str, stdin: str = "", environment: Mapping[str, str] | None = None
 ) -> subprocess.CompletedProcess[str]:
-    """The result of a program. Raises OSError if it is not installed or does not end."""
+    """Run a program and capture its output. Raises OSError if it is not installed or times out."""
     try:
         return subprocess.run(
             command,
@@ -35,7 +35,7 @@ def run(
 
 
 def iptables(*arguments: str) -> subprocess.CompletedProcess[str]:
-    """The result of a command; code 127 if it is not installed."""
+    """Run iptables. The exit code is 127 if it is not installed."""
     try:
         return run("iptables", "-w", *arguments)
     except FileNotFoundError as error:
@@ -43,7 +43,7 @@ def iptables(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 def ip(*arguments: str, tolerate: str = "") -> None:
-    """Raises OSError with ip's message, except for tolerated errors."""
+    """Run `ip`. Raises OSError with its message, unless the message contains `tolerate`."""
     done = run("ip", *arguments)
     if done.returncode and not (tolerate and tolerate in done.stderr):
         raise OSError(f"ip {' '.join(arguments)}: {done.stderr.strip()}")
@@ -79,5 +79,5 @@ def mtu(address: str) -> int:
 
 
 def remove_link() -> None:
-    """Delete the link. Does nothing if it does not exist."""
+    """Delete the DNS link if it exists."""
     ip("link", "del", LINK, tolerate="Cannot find device")

@@ -17,15 +17,15 @@ from knarr.network.linux import netlink
 
 TABLES = Path("/proc/thread-self/net")
 READ_BYTES = 256
-"""The kernel searches its table of connections until it has filled the buffer."""
+"""Reads are small, because the kernel scans its connection table until it has filled the buffer."""
 LISTENING = {"tcp": "0A", "udp": "07"}
-"""TCP_LISTEN; a datagram socket that is bound and not connected."""
+"""The socket state of listeners: TCP_LISTEN for TCP, and bound but unconnected for UDP."""
 GET_ADDRESSES, LOCAL_ADDRESS = 22, 2  # RTM_GETADDR, IFA_LOCAL
 ADDRESS_HEADER = struct.Struct("=B7x")
 
 
 class Socket(NamedTuple):
-    """address: "" for all addresses of the host. protocol: in lower case."""
+    """A bound address and port. The address "" means all of the host's. The protocol is in lower case."""
 
     address: str
     protocol: str
@@ -33,7 +33,7 @@ class Socket(NamedTuple):
 
     @property
     def key(self) -> str:
-        """As in the maps of nftables."""
+        """The socket as a key of an nftables map."""
         return f"{self.address} . {self.protocol} . {self.port}".removeprefix(" . ")
 
     @property
@@ -42,7 +42,7 @@ class Socket(NamedTuple):
 
 
 def listeners() -> set[Socket]:
-    """Raises OSError."""
+    """Return the listening TCP and UDP sockets. Raises OSError."""
     found: set[Socket] = set()
     for protocol in LISTENING:
         for table in (protocol, f"{protocol}6"):
@@ -52,14 +52,14 @@ def listeners() -> set[Socket]:
 
 
 def parse_listeners(protocol: str, table: str) -> set[Socket]:
-    """table: the text of /proc/net/tcp or a similar file."""
+    """Return the listening sockets in the text of /proc/net/tcp or a similar file."""
     rows = (line.split() for line in table.splitlines()[1:])
     bound = (fields[1].split(":") for fields in rows if fields[3] == LISTENING[protocol])
     return {Socket(_address(words), protocol, int(port, 16)) for words, port in bound}
 
 
 def _address(words: str) -> str:
-    """words: of 32 bits each, in the machine's byte order."""
+    """Parse an address from hexadecimal 32-bit words in native byte order. The wildcard address becomes ""."""
     address = ip_address(b"".join(struct.pack("=I", int(words[at : at + 8], 16)) for at in range(0, len(words), 8)))
     if isinstance(address, IPv6Address):
         address = address.ipv4_mapped or address
@@ -67,7 +67,7 @@ def _address(words: str) -> str:
 
 
 def _read(protocol: str, table: str) -> str:
-    """TCP's listeners come first. After them, a master has a line for each node's connections."""
+    """Read a /proc/net table. For TCP, stop after the listeners, which come first: a master has many connections."""
     with (TABLES / table).open("rb", buffering=READ_BYTES) as file:
         header = file.readline()
         lines = takewhile(lambda line: line.split()[3] == b"0A", file) if protocol == "tcp" else file

@@ -20,7 +20,7 @@ FAMILY = struct.Struct("=BBH")
 
 
 def connect() -> socket.socket:
-    """A socket in the network namespace of the current thread."""
+    """Open a netfilter netlink socket in the current thread's network namespace."""
     return socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETFILTER)
 
 
@@ -51,7 +51,7 @@ def error_number(body: bytes) -> int:
 
 
 def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Iterator[tuple[int, bytes]]:
-    """The type and body of each message in the response. Raises OSError."""
+    """Send a request, and yield the type and body of each response message. Raises OSError."""
     kernel.send(HEADER.pack(HEADER.size + len(body), kind, REQUEST | flags, 0, 0) + body)
     while True:
         for received, message in messages(kernel.recv(RECEIVE_BYTES)):
@@ -63,7 +63,7 @@ def exchange(kernel: socket.socket, kind: int, flags: int, body: bytes) -> Itera
 
 
 def request(kernel: socket.socket, kind: int, flags: int, payload: bytes = b"") -> Iterator[bytes]:
-    """The attributes of each message in netfilter's response. Raises OSError."""
+    """Send a netfilter request, and yield the attributes of each response message. Raises OSError."""
     for _, message in exchange(kernel, kind, flags, FAMILY.pack(socket.AF_INET, 0, 0) + payload):
         yield message[FAMILY.size :]
 

@@ -42,7 +42,7 @@ class Monitor:
 
     @contextmanager
     def own_transaction(self, table: str, replaces: bool) -> Iterator[None]:
-        """Encloses one transaction of ours. replaces: it loads the whole table."""
+        """Wrap our own transaction, so that it does not count as a foreign change. replaces: it is a full load."""
         generation = self._generation()
         self._invalidate(self._transactions())
         yield

@@ -14,7 +14,7 @@ QUEUE_BYTES = 64 << 10
 
 
 class LinkMonitor:
-    """Watches the network namespace of the thread that first uses it. groups: those of `rtnetlink`."""
+    """Watches the network namespace of the thread that first uses it. groups: rtnetlink multicast groups."""
 
     def __init__(self, groups: int) -> None:
         self._groups = groups

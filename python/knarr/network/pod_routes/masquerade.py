@@ -67,7 +67,7 @@ class MasqueradeTable(ClusterTable):
         return [rules(self.name, self._cidrs, self.cluster_cidr)]
 
     def changed(self, changes: Difference, replaced: bool) -> None:
-        """A UDP flow that left the pod network while the table was missing would never be masqueraded."""
+        """Delete UDP flows that left the pod network while the table was missing: they would stay unmasqueraded."""
         ranges = networks(self.cluster_cidr)
 
         def is_pod(address: str) -> bool:
@@ -76,14 +76,14 @@ class MasqueradeTable(ClusterTable):
         delete_stale_flows(lambda flow: flow.stranded and is_pod(flow.client) and not is_pod(flow.answered_by[0]))
 
     def configure(self, cidrs: Sequence[str]) -> None:
-        """Raises NftError."""
+        """Load the table if the node's pod CIDRs or the kernel's copy have changed. Raises NftError."""
         if cidrs != self._cidrs:
             self._cidrs, self.loaded = cidrs, False
         self.apply(Elements())
 
 
 def exists(bridge: str) -> bool:
-    """Raises NftError."""
+    """Whether the bridge's masquerading table exists. Raises NftError."""
     return f"table inet {bridge}" in run("list tables").splitlines()
 
 

@@ -44,7 +44,7 @@ class PodRoutes:
         self._changed.set()
 
     async def run(self) -> None:
-        """Until cancelled. The caller runs the informer of `nodes`."""
+        """Keep the routes up to date until cancelled. The caller runs the informer of `nodes`."""
         await self.nodes.informer.synced.wait()
         await reconcile(self.step, HINT, self._changed)
 

@@ -20,7 +20,7 @@ PREFIX_MIN = 8
 
 
 def parse_range(text: str) -> IPv4Network:
-    """Only the canonical form is accepted, so that every reader finds the same ranges. Raises ValueError."""
+    """Parse an IPv4 CIDR. It must be canonical, so that all readers agree on it. Raises ValueError."""
     try:
         network = IPv4Network(text)
     except ValueError:
@@ -33,7 +33,7 @@ def parse_range(text: str) -> IPv4Network:
 
 
 def added_ranges(namespace: Mapping[str, Any], warn: Warn = ignore) -> tuple[IPv4Network, ...]:
-    """Parse the Namespace kube-system."""
+    """Return the added pod ranges from the annotation of the Namespace kube-system."""
     text = (namespace["metadata"].get("annotations") or {}).get(ANNOTATION)
     return parse_each(parse_range, text.split(",") if text else (), warn)
 

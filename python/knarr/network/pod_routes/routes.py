@@ -39,7 +39,7 @@ gateway; the node's address by hardware address."""
 
 
 class Peer(NamedTuple):
-    """The data of a node that others need. ranges: those of its pods, IPv4."""
+    """A node's address and IPv4 pod ranges, which other nodes need for routing."""
 
     name: str
     address: IPv4Address
@@ -102,5 +102,5 @@ def route_entries(here: LocalNode, peer: Peer) -> dict[str, dict[str, str]]:
 
 
 def order_changes(changes: Iterable[Change[str]]) -> list[Change[str]]:
-    """A route is added after the entries that it needs, and removed before them."""
+    """Sort changes so that a route is added after the entries that it needs, and removed before them."""
     return sorted(changes, key=lambda change: 1 if change.map == ROUTES else 2 if change.after is None else 0)

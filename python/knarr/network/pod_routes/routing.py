@@ -45,11 +45,11 @@ RESYNC_SECONDS = 600.0
 
 
 class Router:
-    """The routes of the node with this name."""
+    """Maintains one node's routes to the pods of other nodes."""
 
     def __init__(self, node: str, always_tunnel: bool) -> None:
         self._node, self._always_tunnel = node, always_tunnel
-        self._lock = threading.Lock()  # the thread of a cancelled task may still be here
+        self._lock = threading.Lock()  # The thread of a cancelled task may still be running `apply`.
         self._peers: dict[str, Peer] = {}
         self._here: LocalNode | None = None
         self._cluster: list[IPv4Network] = []
@@ -65,15 +65,15 @@ class Router:
         return rtnetlink.subscribe(self, rtnetlink.GROUPS, QUEUE_BYTES)
 
     def apply(self, changed: Mapping[str, Peer | None], cluster_cidr: str) -> dict[str, str]:
-        """Take the nodes that have changed (None: it is gone), and bring the kernel up to date. Returns for each node
-        without a route why it has none. Raises OSError."""
+        """Update the kernel for the changed nodes (None means deleted). Returns the reason for each node that gets
+        no route. Raises OSError."""
         with self._lock:
             in_sync, self._in_sync = self._in_sync, False
             in_sync &= self._kernel_agrees() and time.monotonic() < self._resync_at
             own, cluster = self._peers.get(self._node), networks(cluster_cidr)
             for name, peer in changed.items():
                 self._set_peer(name, peer)
-            # A single node needs no link with its address, once the routes to earlier nodes are gone.
+            # Skip a lone node once its old routes are gone, so that its address need not be on any link.
             if self._node not in self._peers or (self._alone and len(self._peers) == 1):
                 return {}
             self._alone = False
@@ -147,7 +147,7 @@ def resync(found: LocalNode, desired: Maps[str]) -> int:
         try:
             make_tunnel(found)
         except OSError:
-            # Nodes of this segment can be reached without it.
+            # Still write the direct routes, which need no tunnel.
             direct = {network: via for network, via in desired[ROUTES].items() if not via.endswith(TUNNEL)}
             rtnetlink.write(order_changes(compare(rtnetlink.read(0), {ROUTES: direct})), 0)
             raise
@@ -159,7 +159,7 @@ def resync(found: LocalNode, desired: Maps[str]) -> int:
 
 
 def read_local_node(own: Peer, always_tunnel: bool) -> LocalNode:
-    """The segment of the node's address. Raises OSError if no link has it."""
+    """Read the subnet and MTU of the link with the node's address. Raises OSError if there is no such link."""
     for link in ip_json("-4", "address", "show", "to", f"{own.address}/32"):
         for each in link["addr_info"]:
             if each.get("local") == str(own.address):

@@ -23,7 +23,7 @@ NEW_ROUTE, DELETE_ROUTE, GET_ROUTE = 24, 25, 26
 NEW_NEIGHBOUR, DELETE_NEIGHBOUR, GET_NEIGHBOUR = 28, 29, 30
 LINK_GROUP, NEIGHBOUR_GROUP, ADDRESS_GROUP, ROUTE_GROUP = 0x1, 0x4, 0x10, 0x40  # the last two for IPv4
 GROUPS = LINK_GROUP | NEIGHBOUR_GROUP | ADDRESS_GROUP | ROUTE_GROUP
-REPLACE = 0x100 | 0x400  # or create
+REPLACE = 0x100 | 0x400  # NLM_F_REPLACE | NLM_F_CREATE
 
 ROUTE = struct.Struct("=BBBBBBBBI")
 MAIN_TABLE, UNICAST, ON_LINK = 254, 1, 0x4
@@ -33,13 +33,13 @@ NEIGHBOUR = struct.Struct("=BxxxiHBB")
 PERMANENT, NO_ARP, SELF = 0x80, 0x40, 0x2
 ADDRESS, HARDWARE = 1, 2  # attributes of a neighbour
 LINK_INDEX = struct.Struct("=4xi")
-"""In the messages about links, addresses and neighbours."""
+"""The interface index field in link, address and neighbour messages."""
 REQUESTS_PER_SEND = 64
-"""Their acknowledgements must fit into the socket's buffer."""
+"""The batch size. A batch's acknowledgements must fit into the socket's buffer."""
 
 
 class Entry(NamedTuple):
-    """value: None if it was deleted, or is not of the kind that we create."""
+    """A route, neighbour or forwarding entry. `value` is None if the entry was deleted or is not ours."""
 
     map: str
     key: str
@@ -59,7 +59,7 @@ def subscribe(owner: object, groups: int, queue_bytes: int) -> socket.socket:
 
 
 def link_index(name: str) -> int:
-    """0 if there is no such link."""
+    """Return a link's interface index, or 0 if it does not exist."""
     try:
         return socket.if_nametoindex(name)
     except OSError:
@@ -107,7 +107,7 @@ def read(tunnel: int) -> dict[str, dict[str, str]]:
 
 
 def write(changes: Sequence[Change[str]], tunnel: int) -> None:
-    """Apply them in this order. Continues after errors, and raises OSError with the first one."""
+    """Apply the changes in order. Continues after errors, and then raises OSError with the first error."""
     errors = []
     with connect() as kernel:
         for first in range(0, len(changes), REQUESTS_PER_SEND):
@@ -122,7 +122,7 @@ def write(changes: Sequence[Change[str]], tunnel: int) -> None:
 
 
 def _acknowledgements(kernel: socket.socket, count: int) -> Iterator[int]:
-    """The error numbers of so many requests."""
+    """Read `count` acknowledgements, and yield the errno of each."""
     while count:
         for kind, body in netlink.messages(kernel.recv(netlink.RECEIVE_BYTES)):
             if kind == netlink.ERROR:

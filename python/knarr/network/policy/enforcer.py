@@ -41,11 +41,11 @@ OTHER_ENFORCERS = ("cali", "cilium_", "antrea-", "kube-bridge", "ovn")
 
 
 class NetworkError(Exception):
-    """A pod's containers must not start yet."""
+    """A pod's network policies are not enforced yet, so its containers must not start."""
 
 
 class Enforcer:
-    """Enforces the policies for one node's pods. own_network: False if the runtime has brought its own."""
+    """Enforces the policies for one node's pods. own_network: False if the runtime provides the pod network."""
 
     def __init__(
         self,
@@ -152,7 +152,7 @@ class Enforcer:
     async def secure_pod(self, uid: str, new: bool = False) -> None:
         """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError.
 
-        new: it has had no container yet. Later ones must be able to start while the API server is away.
+        new: the pod has had no container yet. Only then is the API asked, so that restarts work while it is down.
         """
         found = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
         if not found:  # it uses the host's network
@@ -178,8 +178,8 @@ class Enforcer:
             raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
 
     async def _catch_up(self, namespace: str) -> None:
-        """Wait until the watch has the namespace's policies. It may be behind that of the pods, for example while it
-        connects again. Raises NetworkError."""
+        """Wait until the policy watch has the namespace's policies. It may lag behind the pod watch, for example
+        while it reconnects. Raises NetworkError."""
         backoff, obstacle = Backoff(0.02, 2.0), "the API server does not respond"
         try:
             async with asyncio.timeout(SECURE_SECONDS_MAX):
@@ -230,7 +230,7 @@ class Enforcer:
             applied.set()
 
     async def _enforce(self, starting: set[str]) -> None:
-        """Rules wait a moment for their peers, so that a new policy does not drop allowed connections at first. The
+        """Apply the policies, waiting briefly for their peers so that allowed connections are not dropped. The
         table of the previous process stays until all peers are known. starting: the namespaces whose pods wait."""
         state = self._state
         while True:
@@ -251,13 +251,13 @@ class Enforcer:
             log.info("network policies applied: %d elements changed", touched)
 
     def _lost_watches(self) -> set[str]:
-        """Without the labels of the namespaces or of this node's pods, no selection of peers is certain."""
+        """Return the names of the lost watches. All count as lost if the namespace or local pod watch is."""
         if self.namespaces.is_lost() or self.pods.is_lost():
             return {"", *(scope.name for scope in self.peers.scopes)}
         return {scope.name for scope in self.peers.lost()}
 
     def _running_pods(self) -> Iterator[Pod]:
-        """Prefers our copy of the labels, because their change may have woken us before the agent saw it."""
+        """Yield the running pods, with the labels from our own watch, which may be ahead of the agent's."""
         known, self._sandboxes = self._sandboxes, {}
         for local in self._local.pods():
             item, pod = known.get(local.address, (None, None))

@@ -1,4 +1,4 @@
-"""A LabelSelector that is parsed once, because a policy's selectors meet many pods.
+"""A LabelSelector that is parsed once, because a policy's selectors are matched against many pods.
 
 `knarr.pods.selects` reads the whole selector and all labels in each call. Here a match costs only the smaller of them.
 """
@@ -19,7 +19,7 @@ Values = dict[str, set[str] | None]
 
 @dataclass(frozen=True, slots=True)
 class LabelSelector:
-    """`text` is the selector for a watch, and may match more pods."""
+    """A parsed selector. `text` is its form for a watch, and may match more pods."""
 
     digest: str
     text: str = field(compare=False, repr=False)
@@ -28,7 +28,7 @@ class LabelSelector:
 
     @staticmethod
     def of(selector: Mapping[str, Any]) -> LabelSelector:
-        """A selector with an unknown operator matches nothing."""
+        """Parse a selector. With an unknown operator, it matches nothing."""
         required: Values = {key: {value} for key, value in (selector.get("matchLabels") or {}).items()}
         forbidden: Values = {}
         for term in selector.get("matchExpressions") or ():

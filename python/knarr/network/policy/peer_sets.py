@@ -31,8 +31,8 @@ class _Set:
 
 
 class PeerSets:
-    """changed: the pods whose elements may have changed. overgrown: the users whose sets have too many members now. The
-    caller empties both."""
+    """Tracks the members of each set. changed: the pods whose elements may have changed. overgrown: the users whose
+    sets exceed the member limit. The caller clears both."""
 
     def __init__(self) -> None:
         self.namespaces: dict[str, Mapping[str, str]] = {}
@@ -73,7 +73,7 @@ class PeerSets:
             self.changed.add(key)
 
     def put_namespace(self, name: str, labels: Mapping[str, str] | None) -> tuple[set[str], set[PodKey]]:
-        """Returns the users that select other namespaces now, and the pods that must be put again."""
+        """Set a namespace's labels. Returns the users whose selection changed, and the pods to pass to `put_pod`."""
         sets = [
             (each.source, each.users) for each in self._sets_for.get("", ()) if isinstance(each.source, PeerSelector)
         ]
@@ -98,7 +98,7 @@ class PeerSets:
         return source.pods.matches(pod.labels) and self._covers(source, pod.namespace)
 
     def use(self, user: str, source: PeerSelector | Port) -> int:
-        """Returns the number of the set's members."""
+        """Add a user to a set, creating the set if needed. Returns its number of members."""
         found = self._sets.get(source) or self._create(source)
         if user not in found.users:
             found.users.add(user)
@@ -153,7 +153,7 @@ def _namespace_of(source: PeerSelector | Port) -> str:
 
 
 def discard(index: dict[Group, set[Item]], group: Group, item: Item) -> None:
-    """Also removes the group once it is empty."""
+    """Remove an item from its group, and the group once it is empty."""
     index[group].discard(item)
     if not index[group]:
         del index[group]

@@ -14,7 +14,7 @@ from knarr.network.services import Key
 from knarr.network.watches import Watch
 
 UNUSED_SECONDS_MAX = 60.0
-"""A watch outlasts the last pod that needed it, so that short Jobs do not cause a list each."""
+"""How long an unneeded watch is kept, so that short Jobs do not each cause a list request."""
 LIST_SECONDS_MAX = 5.0
 """Rules wait this long for the pods of a new watch. After that they are applied without these peers."""
 COPIES_MAX, WIDENED_SECONDS = 4, 600.0
@@ -34,7 +34,7 @@ class _ScopeWatch:
 
 
 class PeerWatches:
-    """create: returns a new watch. changed: set when a watch has failed."""
+    """The running peer watches. create: returns a new watch. changed: set when a watch has failed."""
 
     def __init__(self, create: Callable[[Scope], Watch], changed: Latch) -> None:
         self._create, self._changed = create, changed
@@ -49,7 +49,7 @@ class PeerWatches:
     def count_copies(self, scope: Scope, pod: Key) -> None:
         """Widen the scope if too many watches deliver this pod."""
         similar = (each for other, each in self._running.items() if other.namespace == scope.namespace)
-        # A watch of all pods costs the masters much more than that of a namespace.
+        # Allow twice the copies before widening to all pods, which costs the masters far more than one namespace.
         if sum(pod in each.watch.sink.versions for each in similar) > COPIES_MAX * (1 if scope.namespace else 2):
             self._widened_until[Scope(scope.namespace)] = time.monotonic() + WIDENED_SECONDS
 
@@ -64,7 +64,7 @@ class PeerWatches:
             if scope not in self._running:
                 self._running[scope] = _ScopeWatch(self._create(scope), now, now)
             self._running[scope].used = now
-        # Until the new watches have their pods, the old ones may be all that keeps a peer allowed.
+        # Keep old watches until the new ones have listed their pods, or peers could lose access.
         settled = not self.unlisted()
         for scope in sorted(self._running.keys() - scopes, key=lambda each: self._running[each].keep_priority):
             crowded = len(self._running) > 2 * SCOPES_MAX
@@ -83,7 +83,7 @@ class PeerWatches:
         return {scope for scope, running in self._running.items() if running.watch.is_lost()}
 
     def unlisted(self) -> list[Scope]:
-        """The needed scopes whose pods may still come."""
+        """Return the needed scopes whose first list is still pending."""
         watches = {scope: self._running[scope].watch for scope in self._needed}
         return [scope for scope, watch in watches.items() if not watch.informer.synced.is_set() and not watch.is_lost()]
 
@@ -92,7 +92,7 @@ class PeerWatches:
         for scope in self.unlisted():
             running = self._running[scope]
             if (left := running.started + LIST_SECONDS_MAX - time.monotonic()) > 0:
-                with suppress(TimeoutError):  # its pods will cause another round
+                with suppress(TimeoutError):  # A late list triggers another round.
                     async with asyncio.timeout(left):
                         await running.watch.informer.synced.wait()
 

@@ -43,12 +43,12 @@ INGRESS, EGRESS = "ingress", "egress"
 NAMED_PORT_KEY = "ip daddr . meta l4proto . th dport"
 ALL_ADDRESSES = "0.0.0.0-255.255.255.255"
 RANGES_PER_RULE, RULES_PER_LIST = 15, 10
-"""A list of addresses or ports in a rule is a set of its own, and the kernel needs quadratic time to create many."""
+"""The cost of an inline list, in rules. Each is an anonymous set, and creating many takes the kernel quadratic time."""
 LISTED_PORTS_MIN, LISTED_PORTS_MAX = 5, 500
-"""Fewer ports get a rule each. More get several lists, because filling one takes quadratic time too."""
+"""Below the minimum, each port gets a rule. Above the maximum, lists are split: filling one takes quadratic time."""
 KEYS_PER_SET = 10
 RULES_MAX = 5_000
-"""Per direction of a policy. Peers and ports multiply, so a small policy could keep a node busy for hours."""
+"""The rule limit per policy direction. Peers and ports multiply, so a small policy could occupy a node for hours."""
 
 
 class Pod(NamedTuple):
@@ -62,7 +62,7 @@ class Pod(NamedTuple):
 
 
 class PeerSelector(NamedTuple):
-    """Pods by selectors. namespaces: None for only the pods of `namespace`."""
+    """Selects peer pods by labels. If `namespaces` is None, only pods in `namespace` match."""
 
     namespace: str
     namespaces: LabelSelector | None
@@ -109,7 +109,7 @@ class AllowRule(NamedTuple):
 
 
 class Rules(NamedTuple):
-    """One direction of a policy. size: in rules of nftables."""
+    """The rules of one direction of a policy. size: the number of nftables rules."""
 
     allowed: tuple[AllowRule, ...] = ()
     size: int = 0
@@ -122,7 +122,7 @@ class Rules(NamedTuple):
 
 
 class Policy(NamedTuple):
-    """rules: for each direction that the policy is about."""
+    """A parsed NetworkPolicy. `rules` has an entry for each direction in its policyTypes."""
 
     pods: LabelSelector
     rules: dict[str, Rules]
@@ -152,7 +152,7 @@ def parse_policy(item: Object, warn: Warn = ignore) -> Policy:
 
 
 def parse_rules(given: list[Object], peers: str, namespace: str) -> Rules:
-    """Raises ValueError for an invalid rule, or as soon as there are too many."""
+    """Parse one direction's rules. Raises ValueError for an invalid rule, or as soon as RULES_MAX is exceeded."""
     allowed, size, too_many = [], 0, ValueError(f"it needs more than {RULES_MAX} rules")
     for rule in merge_by_ports(given, peers):
         if sum("ipBlock" not in peer for peer in rule.get(peers, ())) > RULES_MAX:
@@ -273,7 +273,7 @@ Match = tuple[str, ...]
 
 
 def rule_count(rule: AllowRule) -> int:
-    """How many rules of nftables it takes. Each has its own copy of its lists, which count as further rules."""
+    """Count the nftables rules for a policy rule. Each has its own copy of its lists, which count as extra rules."""
     peers, ports = peer_matches(rule, ""), port_matches(rule)
     return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)
 

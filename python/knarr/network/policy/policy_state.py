@@ -1,7 +1,7 @@
 """All policies and namespaces, this node's pods and their possible peers, and the elements that follow from them.
 
-Each namespace is computed on its own, and has a share of rules, sets and members. Its policies get that share in the
-order of their age. One that does not fit isolates its pods and allows nothing.
+Each namespace is computed separately, and has a share of rules, sets and members. The oldest policies get that
+share first. A policy that does not fit isolates its pods and allows nothing.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ from knarr.network.services import Key
 from knarr.network.values import Warn, ignore
 
 NAMESPACE_RULES_MAX = 10_000
-"""Each combination of policies has a chain, and a policy counts once for each that it is in. Those that apply to all
-isolated pods of the namespace have one common chain, to which the others lead."""
+"""A namespace's rule limit. Each combination of policies has a chain, and a policy counts once per chain. Policies
+that apply to all isolated pods of the namespace share one chain, which the other chains jump to."""
 NODE_RULES_MAX, NAMESPACE_RULES_MIN = 100_000, 1_000
 """A namespace gets the minimum even on a full node."""
 NAMESPACE_SETS_MAX = 1_000
@@ -42,12 +42,12 @@ WATCH_CPU_SECONDS = 0.02
 
 Groups = dict[tuple[str, tuple[str, ...]], list[str]]
 """The addresses of pods, by direction and the names of the policies that apply to them. The first group of a
-direction has the policies that all have in common, and the others only their further ones."""
+direction has the policies common to all its pods. The other groups list only their additional policies."""
 
 
 @dataclass(slots=True)
 class _NamespaceState:
-    """What one namespace has on this node. problems: by the name of a policy."""
+    """A namespace's applied policies on this node. problems: the error message for each rejected policy."""
 
     sets: set[PeerSelector | Port] = field(default_factory=set)
     rules: int = 0
@@ -60,7 +60,7 @@ class _NamespaceState:
 
 
 class State:
-    """A pod that several watches deliver is kept once for each, because the watches advance independently."""
+    """The policy state of a node. A pod is stored once per watch, because the watches advance independently."""
 
     def __init__(self, node: str) -> None:
         self.node = node
@@ -110,7 +110,7 @@ class State:
         self._new_labels[name] = None
 
     def set_running(self, pods: Iterable[Pod]) -> None:
-        """Take the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
+        """Set the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
         them for earlier pods."""
         running = {pod.address: pod for pod in pods}
         for address in self._running | running.keys():
@@ -122,19 +122,19 @@ class State:
         self._running = set(running)
 
     def set_lost_watches(self, watches: set[str]) -> None:
-        """The pods of these watches are no peers, because they may have changed. "" stands for this node's pods."""
+        """Stop allowing the pods of these watches as peers, since they may be stale. "" is the local pod watch."""
         if changed := watches ^ self._lost_watches:
             self._dirty_pods.update(key for key in self.pods if _watch_of(key) in changed)
         self._lost_watches = watches
 
     def put_pod(self, item: Object, warn: Warn = ignore) -> bool:
-        """Take a pod of this node. Returns whether anything has changed."""
+        """Add or update a pod of this node. Returns whether anything has changed."""
         return self._set_pod(
             (item["metadata"]["namespace"], item["metadata"]["name"]), parse_pod(item, self.node, warn)
         )
 
     def put_peer(self, watch: str, item: Object) -> bool:
-        """Like `put_pod`, for a pod from the watch of a scope. Its own node reports what is wrong with it."""
+        """Like `put_pod`, for a pod from a peer watch. Warnings are left to the pod's own node."""
         name, pod = (item["metadata"]["namespace"], item["metadata"]["name"]), parse_pod(item, self.node)
         if pod is None:
             return self.remove_pod((*name, watch))
@@ -150,7 +150,7 @@ class State:
         before = self.pods.get(key)
         if before == pod:
             return False
-        # An address must not keep the chain of its previous pod, however much time the namespace has used.
+        # A changed address bypasses pacing, so that it never keeps the chain of its previous pod.
         moved = not (before and pod and (before.namespace, before.address) == (pod.namespace, pod.address))
         if before:
             del self.pods[key]
@@ -298,7 +298,7 @@ class State:
         for direction, rule in rules:
             has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
             if has_names and (rule.peers is None or not all(isinstance(peer, PeerSelector) for peer in rule.peers)):
-                return {Scope()}  # any pod may be the destination, and each has its own number for the name
+                return {Scope()}  # Watch all pods: any may be the destination, and each resolves the port name.
         scopes: list[Scope] = []
         for peer in (each for each in sets if isinstance(each, PeerSelector)):
             if peer.namespaces is None or not peer.namespaces.key_count:

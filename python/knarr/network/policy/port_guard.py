@@ -38,7 +38,7 @@ class PortGuardTable(Table):
 
 
 def port_elements(attachments: Iterable[Attachment], isolated: Container[str]) -> Elements:
-    """isolated: the addresses of the pods that have an ingress policy."""
+    """Return the table's elements. isolated: the addresses of the pods that have an ingress policy."""
     made = Elements()
     for each in attachments:
         port = f'"{each.link}"'

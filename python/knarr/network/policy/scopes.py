@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
 
 SCOPES_MAX = 64
-"""Each one is a watch. With more, the node uses fewer and wider ones."""
+"""The limit of scopes, each of which is a watch. Beyond it, scopes are merged into wider ones."""
 NAMESPACE_SCOPES_MAX = 32
-"""For the policies of one namespace."""
+"""The limit of scopes for one namespace's policies."""
 NAMESPACES_MAX = 8
 """A selection in more namespaces than this is one watch of all namespaces."""
 SELECTOR_CHARACTERS_MAX = 1000

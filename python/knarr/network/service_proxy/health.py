@@ -26,11 +26,11 @@ log = logging.getLogger("knarr.network")
 
 PROXY_PORT = 10256
 STATUS_PORT = 10249
-"""On loopback only, because it has no authentication."""
+"""This port listens only on loopback, because it has no authentication."""
 REQUEST_SECONDS_MAX = 10.0
 REQUEST_BYTES_MAX = 8192
 CONNECTIONS_MAX = 512
-"""On all ports together."""
+"""The connection limit for all health ports together."""
 UPDATE_SECONDS_MAX = 60.0
 """The proxy is unhealthy once an update of the kernel's table has been failing for this long."""
 DELETION_TAINT = "ToBeDeletedByClusterAutoscaler"
@@ -49,7 +49,7 @@ def local_endpoints(backends: Backends) -> int:
 
 
 class Connections:
-    """The open connections by the client's address. One too many closes the oldest of the client that has the most."""
+    """The open connections by client address. Above the limit, the busiest client's oldest connection is closed."""
 
     def __init__(self) -> None:
         self._open: dict[str, list[asyncio.StreamWriter]] = {}
@@ -103,7 +103,7 @@ class HealthPorts:
             server.close()
 
     def begin_update(self, eligible: bool) -> None:
-        """The proxy begins to update the kernel's table. `apply` says that it has succeeded."""
+        """Record the start of a table update. A later call of `apply` marks it as successful."""
         self.eligible = eligible
         if self.updating_since is None:
             self.updating_since = self.clock()

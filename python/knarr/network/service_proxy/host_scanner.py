@@ -29,8 +29,8 @@ def reserved_ports(tcp_ports: Iterable[int] = ()) -> frozenset[Port]:
 
 
 class HostScanner:
-    """ports: the cluster's TCP ports on each host. servers: the host and port of each server that the cluster depends
-    on. host_ports: returns the Pod for each hostPort. own_network: False if the runtime has brought its own."""
+    """Scans the host. ports: the cluster's TCP ports on each host. servers: the (host, port) pairs that it depends
+    on. host_ports: returns the Pod for each hostPort. own_network: False if the runtime provides the pod network."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class HostScanner:
             await asyncio.sleep(RESOLVE_SECONDS)
 
     async def scan(self, has_claims: bool) -> Host:
-        """has_claims: whether any Service wants a port outside the Service range. Raises OSError."""
+        """Read the host's ports. has_claims: some Service has a node port or external address. Raises OSError."""
         self._pods = self._host_ports()
         servers = frozenset(
             Socket(address, "tcp", port) for host, port in self._servers for address in self._addresses.get(host, ())
@@ -71,7 +71,7 @@ class HostScanner:
         return Host(frozenset(addresses), frozenset(found), frozenset(self._pods), servers)
 
     def report(self, problems: Mapping[Socket, str], record: Record) -> None:
-        """Takes the current problems of hostPorts, and records one Event for each of their pods."""
+        """Record an Event for each pod with a new hostPort conflict. `problems` has all current conflicts."""
         pods = {self._pods[port]["metadata"]["uid"]: port for port in problems}
         for uid in pods.keys() - self._reported:
             meta = self._pods[pods[uid]]["metadata"]

@@ -32,7 +32,7 @@ ALL: Final = (SYNC, PROGRAMMING)
 
 
 class SyncTimer:
-    """Remembers when the changes happened that the kernel does not have yet. Keys: namespace and name of a slice."""
+    """Measures how long EndpointSlice changes take to reach the kernel. Keys are a slice's namespace and name."""
 
     def __init__(self) -> None:
         self._started = time.time()
@@ -40,7 +40,7 @@ class SyncTimer:
         self._pending: dict[tuple[str, str], float] = {}
 
     def put(self, item: Mapping[str, Any]) -> None:
-        """An EndpointSlice has changed. The removal of a pod leaves an old time in it, which does not count again."""
+        """Record an EndpointSlice's trigger time if it is new. A pod's removal leaves the old time in place."""
         metadata = item["metadata"]
         key = metadata["namespace"], metadata["name"]
         with suppress(ValueError, OverflowError):  # users may write the annotation

@@ -1,4 +1,4 @@
-"""Decides who gets a port on an address outside the Service range. The first of these that wants it has it:
+"""Decides who gets a port on an address outside the Service range. The order of precedence is:
 
     1. the cluster itself          4. a node port
     2. a program of this host      5. a load balancer
@@ -26,8 +26,8 @@ CLUSTER, PROGRAM = "the cluster", "a program of the host"
 
 
 class Host(NamedTuple):
-    """addresses: of all its links. listeners: of its programs. host_ports: of its pods. servers: the masters and the
-    members of etcd, where the address "" stands for one that is not known yet."""
+    """The addresses of this host, and the ports that its programs and pods use. servers: the masters and the
+    etcd members; their address is "" if it is not known yet."""
 
     addresses: frozenset[str] = frozenset()
     listeners: frozenset[Socket] = frozenset()
@@ -36,7 +36,7 @@ class Host(NamedTuple):
 
 
 class PortOwners:
-    """reserved: the cluster's own ports on each host."""
+    """Resolves conflicting claims on ports. reserved: the cluster's own ports on each host."""
 
     def __init__(self, node: str, reserved: frozenset[Port] = frozenset()) -> None:
         self._node, self._reserved = node, reserved
@@ -63,7 +63,7 @@ class PortOwners:
         return before ^ addresses
 
     def set_host(self, host: Host) -> tuple[set[str], set[Key]]:
-        """Returns the addresses and the Services that the change affects."""
+        """Store a new scan of the host. Returns the addresses and the Services that the change affects."""
         before, self._host = self._host, host
         self._own = host.addresses.union(self._nodes.get(self._node, ()))
         users = ((host.host_ports, "a pod"), (host.listeners, PROGRAM))
@@ -115,7 +115,7 @@ class PortOwners:
             return "" if port == service.health_port else self._public_ports.get((protocol, port), "")
         anywhere = Socket("", protocol, port)
         if rank == ASSIGNED and not service.balanced and address not in self._node_addresses:
-            # Balancers such as kube-vip add the Service's own address to a link. Its port 22 is not that of sshd.
+            # Ignore wildcard listeners such as sshd: kube-vip and the like add the Service's own address to a link.
             is_cluster = address in self._own and socket in self._host.servers
             return CLUSTER if is_cluster else PROGRAM if socket in self._host.listeners else ""
         if not self._host.servers.isdisjoint((socket, anywhere)):

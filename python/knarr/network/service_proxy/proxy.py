@@ -36,13 +36,13 @@ log = logging.getLogger("knarr.network")
 
 ZONE_LABEL = "topology.kubernetes.io/zone"
 BUSY_GATHER_SECONDS = 0.06
-"""Most of a round's cost is the same for one change as for several."""
+"""How long changes are batched under load. Most of a round's cost does not depend on the number of changes."""
 SCAN_SECONDS = 1.0
-"""A round looks at the host's ports again after this long, or if a Service may want another one."""
+"""The age after which a round rescans the host's ports. A change of an exposed Service also causes a scan."""
 
 
 class Proxy:
-    """One node's proxy. names: the cluster's DNS, if it runs here. synced: set once that has all Services.
+    """One node's proxy. names: the cluster's DNS, if it runs here. synced: set once DNS has all Services.
 
     answered_here: Service addresses that this node serves itself (cluster DNS), which the table leaves out.
     own_node: returns this node's Node object.
@@ -102,7 +102,7 @@ class Proxy:
             self._informers.append(namespaces.informer)
 
     def set_node(self, name: str, node: Object | None) -> None:
-        """Takes each Node of the cluster; None if it was deleted."""
+        """Update the addresses of any Node of the cluster. None means that it was deleted."""
         listed = ((node or {}).get("status") or {}).get("addresses") or ()
         addresses = [each.get("address", "") for each in listed if each.get("type") in ("InternalIP", "ExternalIP")]
         self.state.set_node(name, parse_addresses(addresses, ignore))
@@ -148,7 +148,7 @@ class Proxy:
             host = await self._scanner.scan(is_first or bool(state.exposed))
             self._scanner.report(state.set_host(host), self._record)
             state.unscanned.clear()
-        # The first round replaces the table of the previous process, so no Service can wait.
+        # The first round is not paced: it replaces the previous process's table, so it must have all Services.
         await run_in_turns(state.settle_all(self.names) if is_first else state.settle_round(self.names, self.pacer))
         self.synced.set()
         self.services.report_conflicts(dict(state.problems))

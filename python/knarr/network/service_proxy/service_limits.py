@@ -19,7 +19,7 @@ ENTRY_BYTES = 3_000
 """The memory of an entry while the whole table loads."""
 NAMESPACE_HEALTH_PORTS_MAX = 500
 CHAIN_ENTRIES = 80
-"""For the chains of session affinity or of source ranges, which a Service may not share with any other."""
+"""The cost of the chains for session affinity or source ranges, which may be unique to one Service."""
 RANGE_ENTRIES = 2
 DNS_PORTS_PER_ENTRY = 8
 ENDPOINTS_MIN = 10
@@ -27,7 +27,7 @@ ENDPOINTS_MIN = 10
 
 
 def node_entries_max(memory_bytes: int) -> int:
-    """The entries of all namespaces may take half the memory. One namespace alone never fills a node."""
+    """Return the node's entry limit: half of its memory, but always more than one namespace can use."""
     return max(memory_bytes // 2 // ENTRY_BYTES, NAMESPACE_ENTRIES_MAX * 3 // 2)
 
 
@@ -42,7 +42,7 @@ class LimitedService(NamedTuple):
 
 
 class _Costs:
-    """The entries of a Service's parts. base: without any endpoint."""
+    """The cost of a Service's parts, in entries. `base` is the cost without endpoints."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -71,7 +71,7 @@ class _Costs:
 
 
 def fit(service: Service, backends: Backends, entries_max: int) -> LimitedService:
-    """Leave out external addresses, ports and endpoints until the Service has at most so many entries."""
+    """Drop external addresses, ports and endpoints until the Service has at most `entries_max` entries."""
     costs = _Costs(service)
     if (needed := costs.total(backends)) <= entries_max:
         return LimitedService(service, backends, needed, needed)
@@ -105,7 +105,7 @@ def _endpoint_count(backends: Backends) -> int:
 
 
 def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: int) -> Backends:
-    """Prefers ready endpoints, and among them those on this node."""
+    """Keep the endpoints that fit into `room` entries, preferring ready ones, and among them local ones."""
     names = {port.name for port in service.ports}
     parts = [part for _, part in sorted(backends.slices.items())]
     parts = [replace(part, ports=tuple(port for port in part.ports if port[0] in names)) for part in parts]
@@ -121,7 +121,7 @@ def _fit_endpoints(service: Service, backends: Backends, costs: _Costs, room: in
 
 
 class Shares:
-    """Divides each namespace's share among its Services. One that has a part keeps it, and the others wait in line.
+    """Divides each namespace's share among its Services. A Service keeps what it holds, and the others queue.
 
     Once all namespaces together hold `total`, each can still grow to `minimum`.
     """
@@ -141,7 +141,7 @@ class Shares:
         return self._free < self._size - self._used.get(namespace, 0)
 
     def hold(self, key: Key, amount: int, wants_more: bool = False) -> list[Key]:
-        """Returns the waiting Services that should ask again now."""
+        """Set the amount that a Service holds. Returns the waiting Services that should retry now."""
         namespace, available = key[0], self.available(key)
         amount = min(amount, available)
         freed = self._held.get(key, 0) - amount

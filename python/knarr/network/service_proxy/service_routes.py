@@ -27,7 +27,7 @@ METRIC = "65535"  # a route that the administrator adds wins
 
 
 class ServiceRoutes:
-    """own_node: returns this node's Node object."""
+    """Maintains the routes to the Service ranges. own_node: returns this node's Node object."""
 
     def __init__(self, client: Client, record: Record, own_node: Callable[[], Mapping[str, Any]]) -> None:
         self._own_node, self._changed = own_node, Latch()
@@ -42,7 +42,7 @@ class ServiceRoutes:
         self._ranges.pop(key[1], None)
 
     async def run(self) -> None:
-        """Until cancelled. Most hosts have a default route, and so never watch the ranges."""
+        """Maintain the routes until cancelled. The ranges are watched only once the host lacks a default route."""
         while has_route(OUTSIDE_ADDRESS):  # noqa: ASYNC110 - the kernel's table changes
             await asyncio.sleep(CHECK_SECONDS)
         async with asyncio.TaskGroup() as tasks:
@@ -63,7 +63,7 @@ def has_route(address: str) -> bool:
 
 
 def add_routes(ranges: list[IPv4Network], source: str) -> None:
-    """Does nothing before cluster DNS has set up the link, or while the host lacks the address. Raises OSError."""
+    """Route the ranges to the DNS link, unless it is down or the host lacks `source`. Raises OSError."""
     if any("UP" in link["flags"] for link in links("show", LINK)):
         for each in ranges:
             ip("route", "replace", str(each), "dev", LINK, "src", source, "metric", METRIC, tolerate="Invalid prefsrc")

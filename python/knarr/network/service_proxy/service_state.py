@@ -33,7 +33,7 @@ log = logging.getLogger("knarr.network")
 MASTERS = ("default", "kubernetes")
 """The EndpointSlice that has the masters' addresses, also of those without a Node."""
 ROUND_CPU_SECONDS = 0.2
-"""After this, a namespace's further Services wait for the next round."""
+"""A namespace's CPU budget per round. Its remaining Services wait for the next round."""
 
 
 class DnsRecords(Protocol):
@@ -87,7 +87,7 @@ class State:
         self._mark_users(self._owners.set_node(name, frozenset(each for each in addresses if ":" not in each)))
 
     def set_host(self, host: Host) -> dict[Socket, str]:
-        """Returns the problems of hostPorts."""
+        """Store a new scan of the host. Returns a message for each hostPort that is denied."""
         addresses, services = self._owners.set_host(host)
         self._mark_users(addresses)
         self._mark(services)
@@ -184,7 +184,7 @@ class State:
                 del self.dirty[namespace]
 
     def _settle(self, key: Key, names: DnsRecords | None) -> int:
-        """Returns the number of changed elements."""
+        """Recompute one Service, and return the number of changed elements."""
         problems: list[str] = []
         elements = Elements()
         self.checked.pop(key, None)
@@ -260,7 +260,7 @@ class State:
 
 
 def _update_index(users: dict[str, list[Key]], key: Key, before: Iterable[str], after: Iterable[str]) -> set[str]:
-    """Returns the addresses that have changed."""
+    """Move a Service from its old addresses to its new ones in the index. Returns the changed addresses."""
     old, new = set(before), set(after)
     for address in new - old:
         users.setdefault(address, []).append(key)
