@@ -29,7 +29,7 @@ def reserved_ports(tcp_ports: Iterable[int] = ()) -> frozenset[Port]:
 
 
 class HostScanner:
-    """Scans the host. ports: the cluster's TCP ports on each host. servers: the (host, port) pairs that it depends
+    """Scans the host. ports: the cluster's TCP ports on each host. servers: each (host, port) that the cluster depends
     on. host_ports: returns the Pod for each hostPort. own_network: False if the runtime provides the pod network."""
 
     def __init__(
