@@ -1,6 +1,6 @@
 """The startup, readiness and liveness probes of one running container.
 
-`advance` is the pure part, which applies the thresholds. `ContainerProbes` runs the probes, one task each: the first
+`advance_streak` is pure, and applies the thresholds. `ContainerProbes` runs the probes, one task each: the first
 time right after initialDelaySeconds, then once per period. While a container is not ready, a failed readiness probe is
 repeated sooner, so that a program that listens a moment after its start need not wait for the next period. Successes
 are always a period apart. Liveness and readiness probes wait for the startup probe. The result is a ProbeState. Source:

@@ -4,7 +4,7 @@
             not now: Deferred                         (or a restart, if the container's resizePolicy says so)
             never: Infeasible
 
-The rest of the agent sees the pod with its allocated resources (`as_allocated`). After a restart of the agent, they
+The rest of the agent sees the allocated resources (`with_allocated_resources`). After an agent restart, they
 are read from the pod's status. Source: Kubernetes 1.34, pkg/kubelet/allocation/allocation_manager.go,
 kuberuntime_manager.go (computePodResizeAction).
 """
