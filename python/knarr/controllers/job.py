@@ -207,7 +207,7 @@ def _scale_pods(count: JobState, plan: Plan, numbers: PodCounts, pause: float) -
             surplus = surplus[: _burst(count)]
         _delete_pods(count, plan, surplus, tracked=False)
         return _subtract_pods(numbers, surplus)
-    missing = wanted - len(active) - (numbers.terminating if count.waits_for_consumer else 0)
+    missing = wanted - len(active) - (numbers.terminating if count.waits_for_termination else 0)
     if missing <= 0 or spec.get("suspend"):
         return numbers
     if pause:
@@ -259,7 +259,7 @@ def _indexes(count: JobState, plan: Plan, missing: int) -> list[int]:
     busy = [
         pod.number
         for pod in count.pods
-        if pod.number >= 0 and (pod.active or (count.waits_for_consumer and pod.terminating))
+        if pod.number >= 0 and (pod.active or (count.waits_for_termination and pod.terminating))
     ]
     taken = indexes.union(count.succeeded_indexes, count.failed_indexes or [], indexes.from_indexes(busy))
     found = indexes.missing(taken, missing, count.completions or 0)

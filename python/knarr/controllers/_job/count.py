@@ -78,7 +78,7 @@ class JobState:
         self.completions: int | None = self.spec.get("completions")
         self.index_limit: int | None = self.spec.get("backoffLimitPerIndex")
         #: A pod that is being deleted is not replaced, nor counted, before it has ended.
-        self.waits_for_consumer = self.spec.get("podReplacementPolicy") == "Failed" or bool(
+        self.waits_for_termination = self.spec.get("podReplacementPolicy") == "Failed" or bool(
             self.spec.get("podFailurePolicy")
         )
         uncounted = self.status.get("uncountedTerminatedPods") or {}
@@ -107,7 +107,7 @@ class JobState:
 
     def failed(self, pod: Pod) -> bool:
         """Whether the pod counts as failed. A deleted pod may never reach the phase Failed."""
-        return pod.phase == "Failed" or (not self.waits_for_consumer and pod.terminating)
+        return pod.phase == "Failed" or (not self.waits_for_termination and pod.terminating)
 
     def has_outcome(self, pod: Pod) -> bool:
         return (pod.phase == "Succeeded" or self.failed(pod)) and self.valid(pod)
