@@ -153,6 +153,12 @@ def test_a_webhook_refuses_with_its_own_words(target: Target, configure: Configu
     assert target.http("GET", f"{CONFIGMAPS}/a").code == 404
 
 
+def test_a_url_without_a_path_is_called_at_its_root(target: Target, webhook: Webhook, configure: Configure) -> None:
+    configure("Validating", ("/root", allow, {"clientConfig": webhook.on("/", allow) | {"url": webhook.url}}))
+    assert create(target).code == 201
+    assert "/" in webhook.paths()
+
+
 def test_changes_are_stored_with_defaults(target: Target, configure: Configure) -> None:
     limits = {"type": "Container", "default": {"cpu": "1"}, "defaultRequest": {"cpu": "100m"}}
     body = {"metadata": {"name": "l"}, "spec": {"limits": [limits]}}

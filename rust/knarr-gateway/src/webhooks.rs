@@ -33,7 +33,6 @@ type Sender = SendRequest<Full<Bytes>>;
 struct Destination {
     address: Address,
     name: String,
-    path: String,
 }
 
 struct Connection {
@@ -106,10 +105,11 @@ fn refusal(code: StatusCode, body: &[u8]) -> String {
 impl Shared {
     async fn exchange(&self, target: &Arc<Target>, url: &str, body: Bytes) -> Result<(StatusCode, Bytes), String> {
         let way = self.resolve(target)?;
-        let path =
-            url.strip_prefix("https://").and_then(|rest| rest.find('/').map(|at| &rest[at..])).unwrap_or(&way.path);
+        let without_scheme = url.split_once("://").map_or(url, |(_, rest)| rest);
+        let after_host = without_scheme.trim_start_matches(|c| !matches!(c, '/' | '?'));
+        let path = format!("/{}", after_host.strip_prefix('/').unwrap_or(after_host));
         let request = || {
-            let request = Request::builder().method(Method::POST).uri(path).header(HOST, &way.name);
+            let request = Request::builder().method(Method::POST).uri(&path).header(HOST, &way.name);
             let json = "application/json";
             let request = request.header(CONTENT_TYPE, json).header(ACCEPT, json).body(Full::new(body.clone()));
             request.map_err(|error| error.to_string())
@@ -153,17 +153,17 @@ impl Shared {
 
     fn resolve(&self, target: &Target) -> Result<Destination, String> {
         match &target.place {
-            Endpoint::Service { namespace, name, port, path } => {
+            Endpoint::Service { namespace, name, port, .. } => {
                 let machinery = self.machinery.upgrade().ok_or("the server is stopping")?;
                 let address = locate::service(&machinery, namespace, name, *port)?;
-                Ok(Destination { address, name: format!("{name}.{namespace}.svc"), path: path.clone() })
+                Ok(Destination { address, name: format!("{name}.{namespace}.svc") })
             }
             Endpoint::Url(url) => {
                 let url = knarr_cel::url::parse_reference(url)?;
                 let port = if url.port().is_empty() { Ok(443) } else { url.port().parse() };
                 let port = port.map_err(|_| format!("invalid port {}", quote(url.port())))?;
                 let host = url.hostname().to_owned();
-                Ok(Destination { address: Address { host: host.clone(), port }, name: host, path: url.escaped_path() })
+                Ok(Destination { address: Address { host: host.clone(), port }, name: host })
             }
         }
     }
